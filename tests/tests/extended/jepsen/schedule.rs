@@ -67,7 +67,7 @@ impl FaultKind {
         Duration::from_secs(if self.is_slow() { 60 } else { 30 })
     }
 
-    /// Returns whether the recovery may take too long for `make test`.
+    /// Returns whether the recovery may take too long for CI.
     pub(super) const fn is_slow(self) -> bool {
         matches!(self, Self::Clock | Self::Damage)
     }

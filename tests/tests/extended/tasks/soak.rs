@@ -1,4 +1,4 @@
-//! Checks that are too slow for `make test`, or need root.
+//! Checks that are too slow for CI, or need root.
 
 use std::collections::BTreeSet;
 
