@@ -22,10 +22,10 @@ const UNPROVEN_CLAIMS_MAX: u32 = 4;
 /// Number of terms that a member may begin in quick succession.
 const TERM_BURST: u32 = 3;
 /// After the burst, a member may begin one term per this many election timeouts.
-const TIMEOUTS_PER_TERM: u32 = 16;
+const TIMEOUTS_PER_TERM: u32 = 8;
 /// After this many election timeouts without a leader, a suspended member may lead for one term. It
 /// may be the only member that can win, for example because it has the longest log.
-const LEADERLESS_TIMEOUTS: u32 = 20;
+const LEADERLESS_TIMEOUTS: u32 = 10;
 /// A pre-vote request shows for this many election timeouts that its sender has no leader.
 const PRE_VOTE_TIMEOUTS: u32 = 5;
 /// Minimum interval between two unproven terms that are accepted from one member, while the voters
@@ -422,7 +422,7 @@ mod tests {
             for (term, gap_ms) in (1..).zip(gaps_ms) {
                 now += Duration::from_millis(gap_ms);
                 begun += u64::from(conduct.begin(now, 1, term));
-                prop_assert!((term.min(3)..=3 + now.as_secs() / 16).contains(&begun));
+                prop_assert!((term.min(3)..=3 + now.as_secs() / 8).contains(&begun));
             }
         }
     }

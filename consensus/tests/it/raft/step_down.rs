@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use mesh30k_consensus::group::MemberId;
-use mesh30k_consensus::raft::STEP_DOWN_MAX;
+use mesh30k_consensus::raft::{STEP_DOWN_MAX, Timing};
 use openraft::type_config::AsyncRuntime;
 use openraft_rt_sim::SimRuntime;
 
@@ -175,5 +175,8 @@ fn lease_revocation_speeds_failover_without_deposing_live_leader() {
         .map(|seed| SimRuntime::with_seed(seed).block_on(gap_ms(seed)))
         .collect();
     gaps.sort_unstable();
-    assert!(gaps[gaps.len() / 2] <= 700, "{gaps:?} ms without a leader");
+    assert!(
+        gaps[gaps.len() / 2] <= Timing::DEFAULT.election_max_ms + 100,
+        "{gaps:?} ms without a leader"
+    );
 }
