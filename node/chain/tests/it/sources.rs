@@ -9,7 +9,7 @@ use mesh30k_chain::{SyncAnswer, SyncRequest};
 use mesh30k_consensus::finality::snapshot::{ChunkInfo, Manifest, Pair};
 use mesh30k_ledger::codec::{decode, encode};
 use mesh30k_ledger::types::{Hash, Height, Uftns};
-use mesh30k_p2p::{Control, PeerId};
+use mesh30k_p2p::{ConnectionPlan, Control, PeerId};
 use mesh30k_runtime::lanes;
 use mesh30k_runtime::supervise::spawn;
 use tokio::sync::Notify;
@@ -249,6 +249,11 @@ async fn sync_survives_corrupt_and_disconnecting_sources() {
 async fn forged_snapshot_falls_back_to_next_offer() {
     let mut mesh = ahead(4_000).await;
     let inventor = bare_peer(&mesh, 50).await;
+    // An ordinary node answers no Kademlia lookups, so the newcomer cannot find the validators yet.
+    inventor.set_plan(ConnectionPlan {
+        is_ordinary: true,
+        ..ConnectionPlan::default()
+    });
     let validator = mesh.nodes[0].control.local_peer_id();
     let honest = manifest_of(&inventor, validator).await;
     let (last, mut pairs) = last_chunk_of(&inventor, validator, &honest).await;
