@@ -51,6 +51,7 @@ test: build-tests ## run the quick tests, which need no root, browser or model (
 	@echo "All tests passed."
 
 .PHONY: test-all
+test-all: export ALL_SEEDS := 1
 test-all: test extended-tools verify doctests test-extended ## run everything that CI runs (needs root and micromamba)
 	@$(STAGE) demo $(MESH30K) testnet up --once --json
 

@@ -258,16 +258,6 @@ fn last_voter_to_attest_period_zero_keeps_its_seat() {
 }
 
 #[test]
-fn rediscovers_an_attack_without_each_defence() {
-    rediscover(1);
-}
-
-#[test]
-fn finds_no_attack_with_all_defences() {
-    find_nothing(1, 10_000);
-}
-
-#[test]
 #[ignore = "takes minutes"]
 fn soak_rediscovers_with_ten_seeds() {
     for seed in 1..=10 {
@@ -284,4 +274,20 @@ fn soak_finds_no_attack_in_a_million_sequences() {
         setting("ADVERSARY_SEED", 2),
         setting("ADVERSARY_SEQUENCES", 1_000_000),
     );
+}
+
+mod extended {
+    use super::*;
+
+    #[test]
+    #[ignore = "is slow: make test-all"]
+    fn rediscovers_an_attack_without_each_defence() {
+        rediscover(1);
+    }
+
+    #[test]
+    #[ignore = "is slow: make test-all"]
+    fn finds_no_attack_with_all_defences() {
+        find_nothing(1, 10_000);
+    }
 }

@@ -75,43 +75,48 @@ fn every_operation_has_valid_example() {
     );
 }
 
-/// Overwrites each span of 1, 4, 8, 20 and 32 bytes in each operation, first with zeros and then
-/// with ones. This produces the minimum and maximum of every field, and ids that do not exist. If
-/// the operation still decodes, it must be executed or rejected atomically.
-#[test]
-fn extreme_field_values_are_handled_atomically() {
-    let mut tried = 0_u32;
-    let mut refused = 0_u32;
-    for_examples(|world, who, op| {
-        let bytes = encode(&op);
-        for width in [1, 4, 8, 20, 32] {
-            for at in 1..=bytes.len().saturating_sub(width) {
-                for fill in [0x00, 0xff] {
-                    let mut damaged = bytes.clone();
-                    damaged[at..at + width].fill(fill);
-                    let Ok(changed) = decode::<Operation>(&damaged, damaged.len()) else {
-                        continue;
-                    };
-                    if changed == op {
-                        continue;
-                    }
-                    let signed = world.signed(&who, changed.clone());
-                    let (_, execution) = world.try_run(1, vec![signed]).unwrap();
-                    invariants::check_step(&world.state, &execution.changes)
-                        .unwrap_or_else(|breach| panic!("{changed:?}: {breach}"));
-                    tried += 1;
-                    let outcome = &execution.outcomes[0];
-                    assert!(!outcome.to_string().is_empty(), "{outcome:?}");
-                    if !outcome.is_executed() {
-                        unchanged(&world.state, &who, &execution.changes, outcome.fee());
-                        refused += 1;
+mod extended {
+    use super::*;
+
+    /// Overwrites each span of 1, 4, 8, 20 and 32 bytes in each operation, first with zeros and then
+    /// with ones. This produces the minimum and maximum of every field, and ids that do not exist. If
+    /// the operation still decodes, it must be executed or rejected atomically.
+    #[test]
+    #[ignore = "is slow: make test-all"]
+    fn extreme_field_values_are_handled_atomically() {
+        let mut tried = 0_u32;
+        let mut refused = 0_u32;
+        for_examples(|world, who, op| {
+            let bytes = encode(&op);
+            for width in [1, 4, 8, 20, 32] {
+                for at in 1..=bytes.len().saturating_sub(width) {
+                    for fill in [0x00, 0xff] {
+                        let mut damaged = bytes.clone();
+                        damaged[at..at + width].fill(fill);
+                        let Ok(changed) = decode::<Operation>(&damaged, damaged.len()) else {
+                            continue;
+                        };
+                        if changed == op {
+                            continue;
+                        }
+                        let signed = world.signed(&who, changed.clone());
+                        let (_, execution) = world.try_run(1, vec![signed]).unwrap();
+                        invariants::check_step(&world.state, &execution.changes)
+                            .unwrap_or_else(|breach| panic!("{changed:?}: {breach}"));
+                        tried += 1;
+                        let outcome = &execution.outcomes[0];
+                        assert!(!outcome.to_string().is_empty(), "{outcome:?}");
+                        if !outcome.is_executed() {
+                            unchanged(&world.state, &who, &execution.changes, outcome.fee());
+                            refused += 1;
+                        }
                     }
                 }
             }
-        }
-    });
-    assert!(
-        tried > 5_000 && refused > 3_000,
-        "{tried} tried, {refused} refused"
-    );
+        });
+        assert!(
+            tried > 5_000 && refused > 3_000,
+            "{tried} tried, {refused} refused"
+        );
+    }
 }

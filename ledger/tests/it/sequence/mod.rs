@@ -11,18 +11,6 @@ pub use self::driver::{Driver, Trusting};
 use std::collections::BTreeMap;
 
 #[test]
-fn seeded_run_conserves_money_and_matches_auditor() {
-    let mut driver = Driver::new(3);
-    driver.run(25_000, 5_000, |_| {});
-    let idle: Vec<_> = driver
-        .figures()
-        .into_iter()
-        .filter(|(_, executed, _)| *executed == 0)
-        .collect();
-    assert!(idle.is_empty(), "kinds that were never executed: {idle:?}");
-}
-
-#[test]
 fn run_is_deterministic_for_seed() {
     let root = |seed| {
         let mut driver = Driver::new(seed);
@@ -79,4 +67,21 @@ fn auditor_detects_balance_mismatch() {
     driver.run(50, 50, |_| {});
     driver.corrupt();
     driver.run(50, 50, |_| {});
+}
+
+mod extended {
+    use super::*;
+
+    #[test]
+    #[ignore = "is slow: make test-all"]
+    fn seeded_run_conserves_money_and_matches_auditor() {
+        let mut driver = Driver::new(3);
+        driver.run(25_000, 5_000, |_| {});
+        let idle: Vec<_> = driver
+            .figures()
+            .into_iter()
+            .filter(|(_, executed, _)| *executed == 0)
+            .collect();
+        assert!(idle.is_empty(), "kinds that were never executed: {idle:?}");
+    }
 }

@@ -194,39 +194,6 @@ async fn holder_rebuilds_a_damaged_outboard_and_drops_damaged_content() {
     );
 }
 
-/// A relay closes a circuit after 64 MiB.
-#[tokio::test(flavor = "multi_thread")]
-async fn download_continues_across_relay_circuits() {
-    let mut mesh = Mesh::new();
-    let relay = mesh.connect(1, |config| config.is_relay = true).await;
-    let address = format!(
-        "{}/p2p/{}",
-        relay.listen_addresses()[0],
-        relay.local_peer_id()
-    );
-    let mut nodes = Vec::new();
-    for number in [2, 3] {
-        let behind_nat = |config: &mut Config| {
-            (config.listen, config.bootstrap) = (vec![], vec![address.parse().unwrap()])
-        };
-        let control = mesh.connect(number, behind_nat).await;
-        control.listen_at_relays(true).unwrap();
-        eventually(|| control.is_listening_at_relay()).await;
-        nodes.push(mesh.serve(number, control, |_| {}));
-    }
-    let blob = nodes[0].put(&content(1, 140 * MIB));
-    assert_eq!(
-        on_disk(&nodes[1].fetch(&nodes[0], blob).await.unwrap()),
-        blob
-    );
-    assert!(
-        mesh.running[&3]
-            .0
-            .peer(&mesh.running[&2].0.local_peer_id())
-            .is_none_or(|peer| peer.is_relayed())
-    );
-}
-
 #[tokio::test]
 async fn download_evicts_only_for_the_bytes_that_arrive() {
     let mut mesh = Mesh::new();
@@ -299,5 +266,43 @@ async fn silent_owner_holds_a_bounded_number_of_files_and_delays_no_other_owner(
     tokio::select! {
         _ = fetches => panic!("the downloads have ended"),
         () = check => {}
+    }
+}
+
+mod extended {
+    use super::*;
+
+    /// A relay closes a circuit after 64 MiB.
+    #[tokio::test(flavor = "multi_thread")]
+    #[ignore = "is slow: make test-all"]
+    async fn download_continues_across_relay_circuits() {
+        let mut mesh = Mesh::new();
+        let relay = mesh.connect(1, |config| config.is_relay = true).await;
+        let address = format!(
+            "{}/p2p/{}",
+            relay.listen_addresses()[0],
+            relay.local_peer_id()
+        );
+        let mut nodes = Vec::new();
+        for number in [2, 3] {
+            let behind_nat = |config: &mut Config| {
+                (config.listen, config.bootstrap) = (vec![], vec![address.parse().unwrap()])
+            };
+            let control = mesh.connect(number, behind_nat).await;
+            control.listen_at_relays(true).unwrap();
+            eventually(|| control.is_listening_at_relay()).await;
+            nodes.push(mesh.serve(number, control, |_| {}));
+        }
+        let blob = nodes[0].put(&content(1, 140 * MIB));
+        assert_eq!(
+            on_disk(&nodes[1].fetch(&nodes[0], blob).await.unwrap()),
+            blob
+        );
+        assert!(
+            mesh.running[&3]
+                .0
+                .peer(&mesh.running[&2].0.local_peer_id())
+                .is_none_or(|peer| peer.is_relayed())
+        );
     }
 }

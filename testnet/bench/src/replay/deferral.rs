@@ -212,20 +212,25 @@ mod tests {
     /// The grids that miss the target, with the share below which they must not fall.
     const SHORTFALLS: [(&str, f64); 2] = [("US-NW-BPAT", 68.0), ("US-TEX-ERCO", 65.0)];
 
-    #[test]
-    fn four_of_six_grids_reach_seventy_percent_of_the_perfect_saving() {
-        let times = test_starts().unwrap()..TimeMs(u64::MAX);
-        let grids = grids(&[]).unwrap();
-        assert_eq!(grids.len(), 6);
-        for (zone, hours) in &grids {
-            let savings = Trace::new(hours).savings(*zone, "test", &times).unwrap();
-            let shortfall = SHORTFALLS.iter().find(|(name, _)| *name == zone.as_str());
-            let required = shortfall.map_or(TARGET_PERCENT, |(_, floor)| *floor);
-            for percent in [savings.achieved_percent, savings.late_feed_percent] {
-                assert!(
-                    (required..=100.0).contains(&savings.share(percent)),
-                    "{savings:?}"
-                );
+    mod extended {
+        use super::*;
+
+        #[test]
+        #[ignore = "is slow: make test-all"]
+        fn four_of_six_grids_reach_seventy_percent_of_the_perfect_saving() {
+            let times = test_starts().unwrap()..TimeMs(u64::MAX);
+            let grids = grids(&[]).unwrap();
+            assert_eq!(grids.len(), 6);
+            for (zone, hours) in &grids {
+                let savings = Trace::new(hours).savings(*zone, "test", &times).unwrap();
+                let shortfall = SHORTFALLS.iter().find(|(name, _)| *name == zone.as_str());
+                let required = shortfall.map_or(TARGET_PERCENT, |(_, floor)| *floor);
+                for percent in [savings.achieved_percent, savings.late_feed_percent] {
+                    assert!(
+                        (required..=100.0).contains(&savings.share(percent)),
+                        "{savings:?}"
+                    );
+                }
             }
         }
     }

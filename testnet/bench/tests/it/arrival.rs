@@ -51,19 +51,6 @@ fn run(bench: &ArrivalBench, folder: &Path) -> (Value, usize) {
     (json, runs.into_inner())
 }
 
-#[test]
-fn outputs_agree() {
-    let folder = tempfile::tempdir().unwrap();
-    let bench = small();
-    let folder = folder.path();
-    let (first, runs) = run(&bench, folder);
-    // Per seed: 2 scenarios × 4 strategies, one extra probability in the mixed scenario, and the
-    // cascades.
-    assert_eq!(runs, 2 * (8 + 1 + 1));
-    the_counts_add_up(&first, folder);
-    the_picture_has_everything(folder);
-}
-
 fn the_counts_add_up(report: &Value, folder: &Path) {
     let fields = [
         "enrolled",
@@ -189,4 +176,22 @@ fn error_names_unwritable_directory() {
         matches!(refused, BenchError::File { .. }) && refused.to_string().contains("file"),
         "{refused}"
     );
+}
+
+mod extended {
+    use super::*;
+
+    #[test]
+    #[ignore = "is slow: make test-all"]
+    fn outputs_agree() {
+        let folder = tempfile::tempdir().unwrap();
+        let bench = small();
+        let folder = folder.path();
+        let (first, runs) = run(&bench, folder);
+        // Per seed: 2 scenarios × 4 strategies, one extra probability in the mixed scenario, and the
+        // cascades.
+        assert_eq!(runs, 2 * (8 + 1 + 1));
+        the_counts_add_up(&first, folder);
+        the_picture_has_everything(folder);
+    }
 }

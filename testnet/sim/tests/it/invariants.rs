@@ -20,7 +20,7 @@ fn faulty(seed: u64) -> SimConfig {
     }
 }
 
-/// Checks the invariants for a range of seeds. The 200 seeds are split into four tests to run in
+/// Checks the invariants for a range of seeds. The 200 seeds are split into several tests to run in
 /// parallel.
 fn hold_in(seeds: std::ops::Range<u64>) {
     for seed in seeds {
@@ -37,23 +37,8 @@ fn hold_in(seeds: std::ops::Range<u64>) {
 }
 
 #[test]
-fn invariants_hold_under_faults_1() {
-    hold_in(0..50);
-}
-
-#[test]
-fn invariants_hold_under_faults_2() {
-    hold_in(50..100);
-}
-
-#[test]
-fn invariants_hold_under_faults_3() {
-    hold_in(100..150);
-}
-
-#[test]
-fn invariants_hold_under_faults_4() {
-    hold_in(150..200);
+fn invariants_hold_for_the_first_seeds() {
+    hold_in(0..4);
 }
 
 #[test]
@@ -80,5 +65,33 @@ fn invariants_detect_injected_bugs() {
             violations.iter().any(|breach| breach.contains(rule)),
             "{injected_bug:?} broke {violations:?}"
         );
+    }
+}
+
+mod extended {
+    use super::*;
+
+    #[test]
+    #[ignore = "is slow: make test-all"]
+    fn invariants_hold_under_faults_1() {
+        hold_in(4..50);
+    }
+
+    #[test]
+    #[ignore = "is slow: make test-all"]
+    fn invariants_hold_under_faults_2() {
+        hold_in(50..100);
+    }
+
+    #[test]
+    #[ignore = "is slow: make test-all"]
+    fn invariants_hold_under_faults_3() {
+        hold_in(100..150);
+    }
+
+    #[test]
+    #[ignore = "is slow: make test-all"]
+    fn invariants_hold_under_faults_4() {
+        hold_in(150..200);
     }
 }

@@ -161,53 +161,59 @@ fn run(load: &[f64], seed: usize, regression: Option<(Metric, f64)>) -> Vec<Opti
         .collect()
 }
 
-#[test]
-fn fewer_than_five_percent_of_quiet_weeks_produce_a_suggestion() {
-    let mut weeks = 0;
-    let mut alarms = 0;
-    for (seed, load) in loads().iter().flat_map(|load| [load; 6]).enumerate() {
-        // The detector is silent until it has enough days, so those must not count in its favour.
-        for week in run(load, seed, None)[DAYS_NEEDED - 1..].chunks_exact(7) {
-            weeks += 1;
-            alarms += u32::from(week.iter().any(Option::is_some));
-        }
-    }
-    let percent = 100.0 * f64::from(alarms) / f64::from(weeks);
-    println!("{alarms} of {weeks} quiet weeks produced a suggestion: {percent:.1} %");
-    assert!(weeks > 1_000 && percent < 5.0);
-}
+mod extended {
+    use super::*;
 
-#[test]
-fn real_regressions_are_found_within_a_week() {
-    let loads = loads();
-    // The metric, the factor on its miss rate or latency, and the required detection rate in
-    // percent.
-    let cases = [
-        (Metric::ArrivalRate, 3.0, 70.0),
-        (Metric::ArrivalRate, 5.0, 90.0),
-        (Metric::QuorumRate, 30.0, 90.0),
-        (Metric::CascadeLatency, 1.5, 80.0),
-        (Metric::CascadeLatency, 2.0, 90.0),
-    ];
-    for (metric, factor, required_percent) in cases {
-        let months = loads
-            .iter()
-            .flat_map(|load| load.chunks_exact((ONSET_DAY + 7) * 24));
-        let delay = |(seed, month)| {
-            run(month, seed, Some((metric, factor)))[ONSET_DAY..]
+    #[test]
+    #[ignore = "is slow: make test-all"]
+    fn fewer_than_five_percent_of_quiet_weeks_produce_a_suggestion() {
+        let mut weeks = 0;
+        let mut alarms = 0;
+        for (seed, load) in loads().iter().flat_map(|load| [load; 6]).enumerate() {
+            // The detector is silent until it has enough days, so those must not count in its favour.
+            for week in run(load, seed, None)[DAYS_NEEDED - 1..].chunks_exact(7) {
+                weeks += 1;
+                alarms += u32::from(week.iter().any(Option::is_some));
+            }
+        }
+        let percent = 100.0 * f64::from(alarms) / f64::from(weeks);
+        println!("{alarms} of {weeks} quiet weeks produced a suggestion: {percent:.1} %");
+        assert!(weeks > 1_000 && percent < 5.0);
+    }
+
+    #[test]
+    #[ignore = "is slow: make test-all"]
+    fn real_regressions_are_found_within_a_week() {
+        let loads = loads();
+        // The metric, the factor on its miss rate or latency, and the required detection rate in
+        // percent.
+        let cases = [
+            (Metric::ArrivalRate, 3.0, 70.0),
+            (Metric::ArrivalRate, 5.0, 90.0),
+            (Metric::QuorumRate, 30.0, 90.0),
+            (Metric::CascadeLatency, 1.5, 80.0),
+            (Metric::CascadeLatency, 2.0, 90.0),
+        ];
+        for (metric, factor, required_percent) in cases {
+            let months = loads
                 .iter()
-                .position(|found| *found == Some(metric))
-        };
-        let runs: Vec<Option<usize>> = months.enumerate().map(delay).collect();
-        let mut days: Vec<usize> = runs.iter().flatten().map(|day| day + 1).collect();
-        days.sort_unstable();
-        let percent = 100.0 * days.len() as f64 / runs.len() as f64;
-        let median = days.get(days.len() / 2).unwrap_or(&0);
-        println!(
-            "{metric} {factor} times worse: found in {percent:.0} % of {} runs, after {median} \
+                .flat_map(|load| load.chunks_exact((ONSET_DAY + 7) * 24));
+            let delay = |(seed, month)| {
+                run(month, seed, Some((metric, factor)))[ONSET_DAY..]
+                    .iter()
+                    .position(|found| *found == Some(metric))
+            };
+            let runs: Vec<Option<usize>> = months.enumerate().map(delay).collect();
+            let mut days: Vec<usize> = runs.iter().flatten().map(|day| day + 1).collect();
+            days.sort_unstable();
+            let percent = 100.0 * days.len() as f64 / runs.len() as f64;
+            let median = days.get(days.len() / 2).unwrap_or(&0);
+            println!(
+                "{metric} {factor} times worse: found in {percent:.0} % of {} runs, after {median} \
              days",
-            runs.len()
-        );
-        assert!(percent >= required_percent);
+                runs.len()
+            );
+            assert!(percent >= required_percent);
+        }
     }
 }

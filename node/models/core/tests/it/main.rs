@@ -92,29 +92,34 @@ fn council_matches_the_strong_model_with_fewer_calls_to_it() {
     );
 }
 
-#[test]
-fn grading_agrees_with_the_rule_of_the_data_set() {
-    let is_right = oracle();
-    let mut missed = Vec::new();
-    let mut replies = 0;
-    for record in records() {
-        let question = Question::new(&record.question);
-        for (model, reply) in &record.responses {
-            replies += 1;
-            if question.is_answered_by(reply, &record.answer) != is_right(&record, model) {
-                missed.push(format!(
-                    "{} in {:?}",
-                    record.answer,
-                    reply.trim().lines().last()
-                ));
+mod extended {
+    use super::*;
+
+    #[test]
+    #[ignore = "is slow: make test-all"]
+    fn grading_agrees_with_the_rule_of_the_data_set() {
+        let is_right = oracle();
+        let mut missed = Vec::new();
+        let mut replies = 0;
+        for record in records() {
+            let question = Question::new(&record.question);
+            for (model, reply) in &record.responses {
+                replies += 1;
+                if question.is_answered_by(reply, &record.answer) != is_right(&record, model) {
+                    missed.push(format!(
+                        "{} in {:?}",
+                        record.answer,
+                        reply.trim().lines().last()
+                    ));
+                }
             }
         }
+        // The rule itself is wrong for an ending such as "The total is 54 for the 3 days".
+        assert!(
+            missed.len() * 50 < replies,
+            "{} of {replies}:\n{}",
+            missed.len(),
+            missed.join("\n")
+        );
     }
-    // The rule itself is wrong for an ending such as "The total is 54 for the 3 days".
-    assert!(
-        missed.len() * 50 < replies,
-        "{} of {replies}:\n{}",
-        missed.len(),
-        missed.join("\n")
-    );
 }

@@ -68,24 +68,6 @@ fn replay_files(jobs: &str) -> Result<ReplaySummary> {
 }
 
 #[test]
-fn two_recorded_days_pass_all_checks() {
-    let summary = run(&options()).unwrap();
-    assert_eq!(summary.failures(), [""; 0]);
-    let [default, deferral, green, _] = summary.scenarios.as_slice() else {
-        panic!("{summary:?}")
-    };
-    assert!(
-        summary.tasks > 500 && default.income_uftns.len() == 6,
-        "{summary:?}"
-    );
-    assert!(
-        green.totals.carbon_ug < default.totals.carbon_ug && green.credits_ug > default.credits_ug
-    );
-    assert!(deferral.mean_wait_ms > default.mean_wait_ms);
-    assert!(!plot(&summary).contains("NaN"));
-}
-
-#[test]
 fn emissions_follow_the_hours_in_which_a_task_ran() {
     // A core draws 10 W. The first job runs into the gap in the data, and the second arrives at
     // 15:00 on day two.
@@ -133,5 +115,29 @@ fn rejects_invalid_months_and_jobs() {
         "0,x,1\n",
     ] {
         assert!(replay_files(jobs).is_err(), "{jobs}");
+    }
+}
+
+mod extended {
+    use super::*;
+
+    #[test]
+    #[ignore = "is slow: make test-all"]
+    fn two_recorded_days_pass_all_checks() {
+        let summary = run(&options()).unwrap();
+        assert_eq!(summary.failures(), [""; 0]);
+        let [default, deferral, green, _] = summary.scenarios.as_slice() else {
+            panic!("{summary:?}")
+        };
+        assert!(
+            summary.tasks > 500 && default.income_uftns.len() == 6,
+            "{summary:?}"
+        );
+        assert!(
+            green.totals.carbon_ug < default.totals.carbon_ug
+                && green.credits_ug > default.credits_ug
+        );
+        assert!(deferral.mean_wait_ms > default.mean_wait_ms);
+        assert!(!plot(&summary).contains("NaN"));
     }
 }

@@ -13,7 +13,7 @@ use openraft_rt_sim::SimRuntime;
 
 use super::export::{comes_back, comes_back_between_two_epochs};
 use super::sim::observer::OBSERVER;
-use super::sim::scene::{Scene, each_seed};
+use super::sim::scene::{Scene, each_seed, seeds_up_to};
 use super::sim::{Plan, run, seat};
 
 /// Number of seeds that combine a vote with random faults.
@@ -128,7 +128,7 @@ fn chain_continues_after_validator_removal() {
 /// changes.
 #[test]
 fn invariants_hold_during_set_change() {
-    for seed in 1..=SEEDS {
+    for seed in seeds_up_to(SEEDS) {
         // A run counts as recovered only when every remaining validator is in the new epoch.
         let outcome = run(1_000 + seed, plan());
         let told = || {

@@ -52,31 +52,6 @@ fn every_injected_bug_has_detecting_invariant() {
     assert_eq!(CAUGHT_BY.map(|(plant, _)| plant), InjectedBug::ALL);
 }
 
-#[test]
-fn acknowledgement_before_fsync_is_detected() {
-    assert!(is_caught(InjectedBug::AcknowledgeBeforeSync));
-}
-
-#[test]
-fn voting_without_sign_log_is_detected() {
-    assert!(is_caught(InjectedBug::VoteWithoutSignLog));
-}
-
-#[test]
-fn undersized_quorum_is_detected() {
-    assert!(is_caught(InjectedBug::SmallQuorum));
-}
-
-#[test]
-fn premature_proposal_is_detected() {
-    assert!(is_caught(InjectedBug::EarlyLeader));
-}
-
-#[test]
-fn torn_commit_is_detected() {
-    assert!(is_caught(InjectedBug::TornCommit));
-}
-
 /// Production code never mentions `Mistake`, so it cannot inject a bug.
 #[test]
 fn production_code_injects_no_bugs() {
@@ -110,4 +85,38 @@ fn production_code_injects_no_bugs() {
         }
     }
     assert!(read > 50, "the walk found almost nothing");
+}
+
+mod extended {
+    use super::*;
+
+    #[test]
+    #[ignore = "is slow: make test-all"]
+    fn acknowledgement_before_fsync_is_detected() {
+        assert!(is_caught(InjectedBug::AcknowledgeBeforeSync));
+    }
+
+    #[test]
+    #[ignore = "is slow: make test-all"]
+    fn voting_without_sign_log_is_detected() {
+        assert!(is_caught(InjectedBug::VoteWithoutSignLog));
+    }
+
+    #[test]
+    #[ignore = "is slow: make test-all"]
+    fn undersized_quorum_is_detected() {
+        assert!(is_caught(InjectedBug::SmallQuorum));
+    }
+
+    #[test]
+    #[ignore = "is slow: make test-all"]
+    fn premature_proposal_is_detected() {
+        assert!(is_caught(InjectedBug::EarlyLeader));
+    }
+
+    #[test]
+    #[ignore = "is slow: make test-all"]
+    fn torn_commit_is_detected() {
+        assert!(is_caught(InjectedBug::TornCommit));
+    }
 }

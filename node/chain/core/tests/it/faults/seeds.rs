@@ -1,4 +1,4 @@
-//! Fixed seeds that run with every `cargo test`. `make faults` runs more.
+//! Fixed seeds that CI runs. `make faults` runs more.
 
 use super::sim::{Outcome, Plan, run};
 
@@ -59,28 +59,36 @@ fn hold(first: u64) -> Vec<Outcome> {
 }
 
 #[test]
-fn seeds_1_to_25_hold() {
-    hold(1);
-}
-
-#[test]
-fn seeds_26_to_50_hold() {
-    hold(26);
-}
-
-#[test]
-fn seeds_51_to_75_hold() {
-    hold(51);
-}
-
-#[test]
-fn seeds_76_to_100_hold() {
-    hold(76);
-}
-
-#[test]
 fn same_seed_gives_same_trace() {
     for seed in [2, 7] {
         assert_eq!(run(seed, Plan::of(seed)), run(seed, Plan::of(seed)));
+    }
+}
+
+mod extended {
+    use super::*;
+
+    #[test]
+    #[ignore = "is slow: make test-all"]
+    fn seeds_1_to_25_hold() {
+        hold(1);
+    }
+
+    #[test]
+    #[ignore = "is slow: make test-all"]
+    fn seeds_26_to_50_hold() {
+        hold(26);
+    }
+
+    #[test]
+    #[ignore = "is slow: make test-all"]
+    fn seeds_51_to_75_hold() {
+        hold(51);
+    }
+
+    #[test]
+    #[ignore = "is slow: make test-all"]
+    fn seeds_76_to_100_hold() {
+        hold(76);
     }
 }

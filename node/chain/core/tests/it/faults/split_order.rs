@@ -8,7 +8,7 @@ use openraft_rt_sim::SimRuntime;
 
 use super::recovery::{level, the_genesis_is_enough};
 use super::sim::attacker::{Abuse, Takeover};
-use super::sim::scene::each_seed;
+use super::sim::scene::{each_seed, seeds_up_to};
 use super::takeover::Siege;
 
 /// Time from a split until payments must be final again, in virtual ms.
@@ -61,7 +61,7 @@ fn resumes_after_each_split(seeds: RangeInclusive<u64>) {
 
 #[test]
 fn chain_resumes_after_every_kind_of_split() {
-    resumes_after_each_split(1..=2);
+    resumes_after_each_split(seeds_up_to(2));
 }
 
 #[test]

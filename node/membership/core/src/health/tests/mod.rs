@@ -53,64 +53,6 @@ fn manual_overrides(world: &mut World, scope: Scope, open_for_ms: u64) {
 }
 
 #[test]
-fn flapping_hosts_barely_affect_steady_hosts() {
-    // Test two cases. In the first, flapping hosts are spread over clusters and time. In the second
-    // (the worst case), ten hosts of one cluster flap in sync.
-    for is_bunched in [false, true] {
-        let flaps = |host: u64| {
-            if is_bunched {
-                host % HOSTS < 10
-            } else {
-                host.is_multiple_of(10)
-            }
-        };
-        let mut world = World::formed();
-        let mut barred = 0;
-        for second in 0..3_600 {
-            let phase = |host| {
-                if is_bunched {
-                    second
-                } else {
-                    second + host / 10 * 7
-                }
-            };
-            world.run(1, Dead, |host| flaps(host) && phase(host) % 40 < 20);
-            assert!(
-                world.view.down.iter().all(|host| flaps(host.0)),
-                "{:?}",
-                world.view.down
-            );
-            let is_barred = |host| {
-                world
-                    .view
-                    .route(Scope::Cluster(cluster_of(host)), second)
-                    .is_err()
-            };
-            barred += (0..600)
-                .filter(|host| !flaps(*host) && is_barred(*host))
-                .count();
-            assert!(
-                second < 120 || world.view.mode == Some(DegradedLight),
-                "{:?} at {second} s",
-                world.modes
-            );
-        }
-        // Each of the six breakers opens once, at the first simultaneous failure. It then closes
-        // and stays closed.
-        assert_eq!(
-            world.breakers.len(),
-            if is_bunched { 12 } else { 0 },
-            "{:?}",
-            world.breakers
-        );
-        assert!(
-            barred < 540 * 3_600 / 500,
-            "{barred} seconds of steady hosts were lost, more than 0.2 %"
-        );
-    }
-}
-
-#[test]
 fn bad_link_or_partitioned_prober_confirms_no_failure() {
     let mut world = World::formed();
     world.run(120, BadLink, |host| host < 20);
@@ -591,5 +533,68 @@ fn dead_sector_shows_within_a_minute_in_a_large_mesh() {
             Vec::from_iter((second > 260).then_some(SectorId(7))),
             "at second {second}"
         );
+    }
+}
+
+mod extended {
+    use super::*;
+
+    #[test]
+    #[ignore = "is slow: make test-all"]
+    fn flapping_hosts_barely_affect_steady_hosts() {
+        // Test two cases. In the first, flapping hosts are spread over clusters and time. In the second
+        // (the worst case), ten hosts of one cluster flap in sync.
+        for is_bunched in [false, true] {
+            let flaps = |host: u64| {
+                if is_bunched {
+                    host % HOSTS < 10
+                } else {
+                    host.is_multiple_of(10)
+                }
+            };
+            let mut world = World::formed();
+            let mut barred = 0;
+            for second in 0..3_600 {
+                let phase = |host| {
+                    if is_bunched {
+                        second
+                    } else {
+                        second + host / 10 * 7
+                    }
+                };
+                world.run(1, Dead, |host| flaps(host) && phase(host) % 40 < 20);
+                assert!(
+                    world.view.down.iter().all(|host| flaps(host.0)),
+                    "{:?}",
+                    world.view.down
+                );
+                let is_barred = |host| {
+                    world
+                        .view
+                        .route(Scope::Cluster(cluster_of(host)), second)
+                        .is_err()
+                };
+                barred += (0..600)
+                    .filter(|host| !flaps(*host) && is_barred(*host))
+                    .count();
+                assert!(
+                    second < 120 || world.view.mode == Some(DegradedLight),
+                    "{:?} at {second} s",
+                    world.modes
+                );
+            }
+            // Each of the six breakers opens once, at the first simultaneous failure. It then closes
+            // and stays closed.
+            assert_eq!(
+                world.breakers.len(),
+                if is_bunched { 12 } else { 0 },
+                "{:?}",
+                world.breakers
+            );
+            assert!(
+                barred < 540 * 3_600 / 500,
+                "{barred} seconds of steady hosts were lost, more than 0.2 %"
+            );
+        }
     }
 }

@@ -381,37 +381,42 @@ fn seeded_faults_break_no_invariant() {
 }
 
 #[test]
-fn planted_bugs_are_found() {
-    for (bug, symptom) in [
-        (Bug::ReleaseBeforeSync, "work was lost"),
-        (Bug::PayBeforeSync, "was paid twice"),
-        (Bug::AgeResetsAfterSilence, "an older run was stopped"),
-        (Bug::OrderAgainAfterRestart, "has started twice"),
-        (
-            Bug::HostForgetsResults,
-            "a stored result was reported as lost",
-        ),
-    ] {
-        let shows_symptom = |seed: &u64| {
-            let (setup, schedule) = random_case(*seed);
-            let setup = Setup {
-                bug: Some(bug),
-                ..setup
-            };
-            let panic = std::panic::catch_unwind(|| simulate(&setup, &schedule, *seed)).err();
-            panic
-                .and_then(|panic| panic.downcast::<String>().ok())
-                .is_some_and(|message| message.contains(symptom))
-        };
-        let seed = (0..10_000)
-            .find(shows_symptom)
-            .unwrap_or_else(|| panic!("no schedule finds {bug:?}"));
-        println!("seed {seed} finds {bug:?}");
-    }
-}
-
-#[test]
 #[ignore = "soak: 10,000 schedules"]
 fn ten_thousand_schedules_break_no_invariant() {
     check_seeds(0..10_000);
+}
+
+mod extended {
+    use super::*;
+
+    #[test]
+    #[ignore = "is slow: make test-all"]
+    fn planted_bugs_are_found() {
+        for (bug, symptom) in [
+            (Bug::ReleaseBeforeSync, "work was lost"),
+            (Bug::PayBeforeSync, "was paid twice"),
+            (Bug::AgeResetsAfterSilence, "an older run was stopped"),
+            (Bug::OrderAgainAfterRestart, "has started twice"),
+            (
+                Bug::HostForgetsResults,
+                "a stored result was reported as lost",
+            ),
+        ] {
+            let shows_symptom = |seed: &u64| {
+                let (setup, schedule) = random_case(*seed);
+                let setup = Setup {
+                    bug: Some(bug),
+                    ..setup
+                };
+                let panic = std::panic::catch_unwind(|| simulate(&setup, &schedule, *seed)).err();
+                panic
+                    .and_then(|panic| panic.downcast::<String>().ok())
+                    .is_some_and(|message| message.contains(symptom))
+            };
+            let seed = (0..10_000)
+                .find(shows_symptom)
+                .unwrap_or_else(|| panic!("no schedule finds {bug:?}"));
+            println!("seed {seed} finds {bug:?}");
+        }
+    }
 }

@@ -22,17 +22,6 @@ const RETRIED: Event = Event::Retried {
     failed: false,
 };
 
-#[test]
-fn nothing_is_paid_twice_or_stays_locked_in_10_000_fault_schedules() {
-    let receipt = receipt();
-    for seed in 0..10_000 {
-        assert!(
-            catch_unwind(|| run_schedule(seed, &receipt)).is_ok(),
-            "seed {seed} failed"
-        );
-    }
-}
-
 fn run_schedule(seed: u64, receipt: &TaskReceipt) {
     // The limit is too low, exact or generous.
     let affordable_parts = PARTS - 1 + seed % 3;
@@ -243,4 +232,20 @@ fn storage_error_is_not_blamed_on_the_ledger() {
         waiting_reason(&Failure::unavailable("no block")),
         "waiting for the ledger: no block"
     );
+}
+
+mod extended {
+    use super::*;
+
+    #[test]
+    #[ignore = "is slow: make test-all"]
+    fn nothing_is_paid_twice_or_stays_locked_in_10_000_fault_schedules() {
+        let receipt = receipt();
+        for seed in 0..10_000 {
+            assert!(
+                catch_unwind(|| run_schedule(seed, &receipt)).is_ok(),
+                "seed {seed} failed"
+            );
+        }
+    }
 }

@@ -146,24 +146,6 @@ fn assert_churn_is_covered(counts: &Counts) {
     );
 }
 
-/// The sectors have a tenth of their default size, so that their number stays realistic. In so
-/// small a sample, a sector loses its quorum only by chance, so all hosts also fail for one hour.
-#[test]
-fn ledger_survives_a_tenth_of_the_tor_trace() {
-    const OUTAGE_HOUR: u64 = 400;
-    let around_outage = |it: Range<u64>| {
-        [
-            it.start..it.end.min(OUTAGE_HOUR),
-            it.start.max(OUTAGE_HOUR + 1)..it.end,
-        ]
-    };
-    let sample = tor_trace().into_iter().step_by(10);
-    let trace = sample
-        .map(|sessions| sessions.into_iter().flat_map(around_outage).collect())
-        .collect();
-    assert_churn_is_covered(&replay(trace, 30, TRACE_HOURS).counts);
-}
-
 #[test]
 #[ignore = "replays 20,684 hosts"]
 fn soak_ledger_survives_the_whole_tor_trace() {
@@ -190,4 +172,27 @@ fn thousand_hosts_join_in_one_minute_and_leave_together() {
         4,
         "only the validators are left"
     );
+}
+
+mod extended {
+    use super::*;
+
+    /// The sectors have a tenth of their default size, so that their number stays realistic. In so
+    /// small a sample, a sector loses its quorum only by chance, so all hosts also fail for one hour.
+    #[test]
+    #[ignore = "is slow: make test-all"]
+    fn ledger_survives_a_tenth_of_the_tor_trace() {
+        const OUTAGE_HOUR: u64 = 400;
+        let around_outage = |it: Range<u64>| {
+            [
+                it.start..it.end.min(OUTAGE_HOUR),
+                it.start.max(OUTAGE_HOUR + 1)..it.end,
+            ]
+        };
+        let sample = tor_trace().into_iter().step_by(10);
+        let trace = sample
+            .map(|sessions| sessions.into_iter().flat_map(around_outage).collect())
+            .collect();
+        assert_churn_is_covered(&replay(trace, 30, TRACE_HOURS).counts);
+    }
 }

@@ -586,11 +586,6 @@ impl Year {
 }
 
 #[test]
-fn test_network_survives_its_first_ten_days() {
-    Year::launch().run(10);
-}
-
-#[test]
 #[ignore = "replays 371 days"]
 fn soak_test_network_survives_its_first_year() {
     let mut year = Year::launch();
@@ -638,4 +633,14 @@ fn soak_test_network_survives_its_first_year() {
     assert!(network.counts.deregistrations > 0 && network.counts.reregistrations > 0);
     assert!(figures.flood_bytes > 0);
     assert!(figures.quarters == 4 && figures.dividends_paid > 0);
+}
+
+mod extended {
+    use super::*;
+
+    #[test]
+    #[ignore = "is slow: make test-all"]
+    fn test_network_survives_its_first_ten_days() {
+        Year::launch().run(10);
+    }
 }

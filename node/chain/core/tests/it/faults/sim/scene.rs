@@ -1,6 +1,7 @@
 //! Test fixture: a healthy simulated network for tests that inject one specific fault.
 
 use std::collections::BTreeSet;
+use std::ops::RangeInclusive;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -18,8 +19,6 @@ use super::seat::submit;
 use super::world::{ACCOUNTS, World};
 use super::{Plan, now_ms};
 
-/// The seeds with which each test runs.
-const SEEDS: std::ops::RangeInclusive<u64> = 1..=4;
 /// Duration of an attack, in virtual ms.
 const ATTACK_MS: u64 = 4_000;
 
@@ -237,8 +236,21 @@ impl Scene {
     }
 }
 
+/// Returns the seeds 1 to `last` if the variable `ALL_SEEDS` is set, as `make test-all` does, and
+/// otherwise only the first.
+pub fn seeds_up_to(last: u64) -> RangeInclusive<u64> {
+    match std::env::var_os("ALL_SEEDS") {
+        Some(_) => 1..=last,
+        None => 1..=1,
+    }
+}
+
 pub fn each_seed<F: Future<Output = ()>>(act: impl Fn(u64) -> F) {
-    for seed in SEEDS {
+    with_seeds(seeds_up_to(4), act);
+}
+
+pub fn with_seeds<F: Future<Output = ()>>(seeds: RangeInclusive<u64>, act: impl Fn(u64) -> F) {
+    for seed in seeds {
         SimRuntime::with_seed(seed).block_on(act(seed));
     }
 }

@@ -117,31 +117,6 @@ impl fmt::Display for Outcome {
     }
 }
 
-#[test]
-fn pool_is_fair_and_nearly_as_full_as_with_a_central_scheduler() {
-    for trace in TRACES {
-        let scenarios = [
-            Scenario {
-                trace,
-                offset_percent: 0,
-                cpus: POOLS[0],
-                split: Split::BySize,
-                depth: SHORT,
-            },
-            Scenario {
-                trace,
-                offset_percent: 50,
-                cpus: POOLS[3],
-                split: Split::Mixed,
-                depth: SHORT,
-            },
-        ];
-        for scenario in scenarios {
-            assert!(scenario.run().meets_targets(), "{scenario:?}");
-        }
-    }
-}
-
 fn scenarios(trace: &'static str, offset_percent: usize) -> impl Iterator<Item = Scenario> {
     POOLS.into_iter().flat_map(move |cpus| {
         let with = move |split| {
@@ -176,6 +151,36 @@ fn every_scenario_meets_the_targets_except_five_with_looser_limits() {
             );
         } else {
             assert!(outcome.meets_targets(), "{scenario:?} misses the targets");
+        }
+    }
+}
+
+mod extended {
+    use super::*;
+
+    #[test]
+    #[ignore = "is slow: make test-all"]
+    fn pool_is_fair_and_nearly_as_full_as_with_a_central_scheduler() {
+        for trace in TRACES {
+            let scenarios = [
+                Scenario {
+                    trace,
+                    offset_percent: 0,
+                    cpus: POOLS[0],
+                    split: Split::BySize,
+                    depth: SHORT,
+                },
+                Scenario {
+                    trace,
+                    offset_percent: 50,
+                    cpus: POOLS[3],
+                    split: Split::Mixed,
+                    depth: SHORT,
+                },
+            ];
+            for scenario in scenarios {
+                assert!(scenario.run().meets_targets(), "{scenario:?}");
+            }
         }
     }
 }
