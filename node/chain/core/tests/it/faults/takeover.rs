@@ -9,6 +9,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use mesh30k_chain_core::MAX_ORDER_AHEAD_MS;
+use mesh30k_consensus::raft::Timing;
 use mesh30k_ledger::types::NodeId;
 use openraft::type_config::AsyncRuntime;
 use openraft_rt_sim::SimRuntime;
@@ -22,6 +23,8 @@ use super::sim::scene::Scene;
 const RECOVERY_MAX_MS: u64 = 15_000;
 /// A longer time without a final payment counts as an outage, in virtual ms.
 const OUTAGE_MS: u64 = 2_000;
+/// The leader's lease, one election timeout, and time for the next payment, in virtual ms.
+const FAILOVER_MS: u64 = 2 * Timing::DEFAULT.election_max_ms + 800;
 
 /// A network under attack.
 pub struct Siege {
@@ -122,9 +125,9 @@ fn assert_withstands(takeover: Takeover, abuse: Abuse) {
     assert_withstands_for(1, takeover, abuse, 12_000);
 }
 
-/// For attacks that followers refuse at once.
+/// For attacks that followers refuse at once. They may cost one failover.
 fn assert_refuses(takeover: Takeover, abuse: Abuse) {
-    assert_withstands_for(1, takeover, abuse, 2 * OUTAGE_MS);
+    assert_withstands_for(1, takeover, abuse, FAILOVER_MS + OUTAGE_MS);
 }
 
 #[test]

@@ -1,6 +1,7 @@
 //! Simulated clients that pay, read and log their operations. They observe only the responses.
 
 use std::collections::BTreeMap;
+use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -71,6 +72,8 @@ pub struct Client {
     pub common: Common,
     pub logs: Arc<Mutex<Logs>>,
     pub closing: Closing,
+    /// The range of the random pause between two operations.
+    pub pause_ms: Range<u64>,
     rng: ChaCha8Rng,
 }
 
@@ -89,13 +92,14 @@ impl Client {
             common,
             logs,
             closing,
+            pause_ms: 5..150,
             rng,
         }
     }
 
     pub async fn run(mut self) {
         while !self.closing.is_closed() {
-            let pause = self.rng.random_range(5..150);
+            let pause = self.rng.random_range(self.pause_ms.clone());
             SimRuntime::sleep(Duration::from_millis(pause)).await;
             if self.rng.random_range(0..4) == 0 {
                 self.look().await;

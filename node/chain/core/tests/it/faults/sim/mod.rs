@@ -44,7 +44,8 @@ use world::{ACCOUNTS, World};
 
 /// Number of fault-injection steps.
 const STEPS: u64 = 160;
-const STEP: Duration = Duration::from_millis(50);
+/// Time between two chances of a fault. Many faults must outlast an election timeout.
+const STEP: Duration = Duration::from_millis(100);
 /// Time within which the network must recover after all faults are removed, in virtual ms.
 pub const SETTLE_MS: u64 = 30_000;
 
@@ -144,13 +145,15 @@ async fn live(seed: u64, plan: Plan) -> Outcome {
     for n in 0..ACCOUNTS + 2 {
         let common = world.common.clone();
         let logs = Arc::clone(&logs);
-        let client = Client::new(
+        let mut client = Client::new(
             world.rng.random(),
             n % ACCOUNTS,
             common,
             logs,
             closing.clone(),
         );
+        // The number of payments decides how much CPU time a run takes.
+        client.pause_ms = 10..300;
         SimRuntime::spawn(client.run());
     }
     if plan.takes_seat {
