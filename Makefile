@@ -17,6 +17,10 @@ DATA := $(or $(XDG_DATA_HOME),$(HOME)/.local/share)/mesh30k
 CARGO_STATIC := .tools/with-static-rocksdb.sh cargo
 NEXTEST := cargo nextest run --locked --workspace --no-tests warn
 STAGE := .tools/stage.sh
+EXTENDED_MODULES = $(STAGE) 'extended modules' $(NEXTEST) --tests --run-ignored only --filterset 'test(extended::)' $(ARGS)
+EXTENDED_FOLDERS = $(STAGE) 'extended folders' $(NEXTEST) --test extended --profile extended --test-threads $$((3 * $$(nproc) + 1)) $(ARGS)
+# Runs a command at the priority of a node's jobs, which is the lowest. Linux also gives each session a priority, in its autogroup.
+IDLE := chrt --idle 0 sh -c 'echo 19 >/proc/self/autogroup; exec "$$@"' idle
 # The environment that `cargo clippy -- --deny warnings` sets. With it, `cargo doc` reuses the crates that clippy has checked.
 AS_CLIPPY = RUSTC_WORKSPACE_WRAPPER="$$(rustc --print sysroot)/bin/clippy-driver" \
 	CLIPPY_ARGS=--deny__CLIPPY_HACKERY__warnings__CLIPPY_HACKERY__
@@ -34,14 +38,14 @@ build: ## install missing build tools (asks first) and build the development bin
 	@.tools/setup.sh
 	@.tools/rocksdb-configure.sh
 	@.tools/dependency-cache.sh restore
-	@echo "Building mesh30k. The first build compiles all dependencies, and takes several minutes."
+	@echo "Building mesh30k. On two cores at 2 GHz, the first build takes about 15 minutes."
 	@$(STAGE) build cargo build --locked --package mesh30k
 	@.tools/dependency-cache.sh save
 
 .PHONY: install
 install: ## build an optimised binary and put it on the PATH (BINDIR=~/.cargo/bin)
 	@.tools/setup.sh
-	@echo "Building an optimised mesh30k. The first build compiles RocksDB and all dependencies, and takes a while."
+	@echo "Building an optimised mesh30k. On two cores at 2 GHz, the first build takes about an hour."
 	@$(STAGE) 'optimised build' $(CARGO_STATIC) build --locked --package mesh30k --profile optimised
 	@PATH="$(USER_PATH)" .tools/install-binary.sh $(TARGET)/optimised/mesh30k "$(BINDIR)"
 
@@ -52,13 +56,19 @@ test: build-tests ## run the quick tests, which need no root, browser or model (
 
 .PHONY: test-all
 test-all: export ALL_SEEDS := 1
-test-all: test extended-tools verify doctests test-extended ## run everything that CI runs (needs root and micromamba)
+test-all: test extended-tools ## run everything that CI runs (needs root and micromamba)
+	@$(EXTENDED_MODULES)
+	@cargo build --locked --workspace --test extended
+	@# These tests leave much CPU time unused, so the lints run beside them. nextest needs cargo's lock only while rustfmt runs.
+	@setsid $(IDLE) make --no-print-directory verify doctests & \
+		lints=$$!; trap 'kill -- -$$lints 2>/dev/null || true' EXIT; \
+		$(EXTENDED_FOLDERS); wait $$lints
 	@$(STAGE) demo $(MESH30K) testnet up --once --json
 
 .PHONY: test-extended
 test-extended: build-tests extended-tools ## run the tests in modules and folders named `extended` (ARGS=FILTER runs some)
-	@$(STAGE) 'extended modules' $(NEXTEST) --tests --run-ignored only --filterset 'test(extended::)' $(ARGS)
-	@$(STAGE) 'extended folders' $(NEXTEST) --test extended --profile extended --test-threads $$((3 * $$(nproc))) $(ARGS)
+	@$(EXTENDED_MODULES)
+	@$(EXTENDED_FOLDERS)
 
 .PHONY: soak
 soak: ## run the tests that are too slow for CI, or have a bound on speed (needs root; ARGS=FILTER runs some, one at a time)
@@ -124,6 +134,7 @@ build-tests:
 	@.tools/setup.sh --tests
 	@.tools/rocksdb-configure.sh
 	@.tools/dependency-cache.sh restore
+	@echo "Building the tests. On two cores at 2 GHz, this takes about 12 minutes after the first \`make build\`."
 	@# Whole-system tests start the binary. Building it with the tests compiles each dependency with one set of features.
 	@$(STAGE) build cargo build --locked --workspace --lib --bins --tests
 	@.tools/dependency-cache.sh save
