@@ -1,7 +1,6 @@
 //! Simulated clients that pay, read and log their operations. They observe only the responses.
 
 use std::collections::BTreeMap;
-use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -72,8 +71,6 @@ pub struct Client {
     pub common: Common,
     pub logs: Arc<Mutex<Logs>>,
     pub closing: Closing,
-    /// The range of the random pause between two operations.
-    pub pause_ms: Range<u64>,
     rng: ChaCha8Rng,
 }
 
@@ -92,14 +89,13 @@ impl Client {
             common,
             logs,
             closing,
-            pause_ms: 5..150,
             rng,
         }
     }
 
     pub async fn run(mut self) {
         while !self.closing.is_closed() {
-            let pause = self.rng.random_range(self.pause_ms.clone());
+            let pause = self.rng.random_range(10..300);
             SimRuntime::sleep(Duration::from_millis(pause)).await;
             if self.rng.random_range(0..4) == 0 {
                 self.look().await;

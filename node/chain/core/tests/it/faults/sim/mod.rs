@@ -145,15 +145,13 @@ async fn live(seed: u64, plan: Plan) -> Outcome {
     for n in 0..ACCOUNTS + 2 {
         let common = world.common.clone();
         let logs = Arc::clone(&logs);
-        let mut client = Client::new(
+        let client = Client::new(
             world.rng.random(),
             n % ACCOUNTS,
             common,
             logs,
             closing.clone(),
         );
-        // The number of payments decides how much CPU time a run takes.
-        client.pause_ms = 10..300;
         SimRuntime::spawn(client.run());
     }
     if plan.takes_seat {
