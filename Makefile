@@ -15,10 +15,11 @@ export PATH := $(if $(findstring :$(CARGO_BIN):,:$(PATH):),,$(CARGO_BIN):)$(PATH
 BINDIR ?= $(CARGO_BIN)
 DATA := $(or $(XDG_DATA_HOME),$(HOME)/.local/share)/mesh30k
 CARGO_STATIC := .tools/with-static-rocksdb.sh cargo
+CPUS = $(shell nproc 2>/dev/null || getconf _NPROCESSORS_ONLN)
 NEXTEST := cargo nextest run --locked --workspace --no-tests warn
 STAGE := .tools/stage.sh
 EXTENDED_MODULES = $(STAGE) 'extended modules' $(NEXTEST) --tests --run-ignored only --filterset 'test(extended::)' $(ARGS)
-EXTENDED_FOLDERS = $(STAGE) 'extended folders' $(NEXTEST) --test extended --profile extended --test-threads $$((3 * $$(nproc) + 1)) $(ARGS)
+EXTENDED_FOLDERS = $(STAGE) 'extended folders' $(NEXTEST) --test extended --profile extended --test-threads $$((3 * $(CPUS) + 1)) $(ARGS)
 # Runs a command at the priority of a node's jobs, which is the lowest. Linux also gives each session a priority, in its autogroup.
 IDLE := chrt --idle 0 sh -c 'echo 19 >/proc/self/autogroup; exec "$$@"' idle
 # The environment that `cargo clippy -- --deny warnings` sets. With it, `cargo doc` reuses the crates that clippy has checked.
@@ -51,7 +52,7 @@ install: ## build an optimised binary and put it on the PATH (BINDIR=~/.cargo/bi
 
 .PHONY: test
 test: build-tests ## run the quick tests, which need no root, browser or model (ARGS=FILTER runs some)
-	@$(STAGE) tests cargo test --locked --workspace --tests --no-fail-fast -- --quiet $(ARGS)
+	@$(STAGE) tests cargo test --locked --workspace --tests --no-fail-fast -- --quiet --test-threads $$(($(CPUS) + 1)) $(ARGS)
 	@echo "All tests passed."
 
 .PHONY: test-all
