@@ -4,6 +4,7 @@ mod batch;
 mod show;
 
 use std::io::{self, IsTerminal as _, Read as _};
+use std::ops::ControlFlow;
 use std::path::PathBuf;
 use std::sync::mpsc::{RecvTimeoutError, sync_channel};
 use std::thread;
@@ -99,9 +100,10 @@ impl Ask {
             &model,
             json!({ "thorough": thorough, "progress": is_council }),
         );
-        let answer = pool
-            .client
-            .chat(&request, |call| note(show::progress(session, &call)))?;
+        let answer = pool.client.chat_with_progress(&request, |call| {
+            note(show::progress(session, &call));
+            ControlFlow::Continue(())
+        })?;
         Ok(show::answer(session, &model, &answer))
     }
 }

@@ -1,5 +1,7 @@
 //! Client for the gateway's chat completions.
 
+use std::ops::ControlFlow;
+
 use mesh30k_api::model_list::ModelList;
 use mesh30k_api::models::ModelBill;
 use mesh30k_api::problem::Problem;
@@ -73,16 +75,21 @@ impl ApiClient {
         self.get(&format!("/v1/model-list?words={}", percent_encode(words)))
     }
 
-    /// Sends the body of a chat completion, and waits for the answer without a timeout. If the
-    /// request asks a council for progress, `on_progress` gets each call when it starts and when it
-    /// ends.
+    /// Sends the body of a chat completion, and waits for the answer without a timeout.
     ///
     /// # Errors
     /// Same as [`Self::get`]. A refusal has a failure code.
-    pub fn chat(
+    pub fn chat(&self, request: &impl Serialize) -> Result<ChatAnswer, ClientError> {
+        self.chat_with_progress(request, |_| ControlFlow::Continue(()))
+    }
+
+    /// Like [`Self::chat`]. If the request asks a council for progress, `on_progress` gets each
+    /// call when it starts and when it ends. `Break` closes the connection, which cancels the
+    /// council.
+    pub fn chat_with_progress(
         &self,
         request: &impl Serialize,
-        mut on_progress: impl FnMut(Source),
+        mut on_progress: impl FnMut(Source) -> ControlFlow<()>,
     ) -> Result<ChatAnswer, ClientError> {
         let started_ms = clock::wall_ms();
         let lost = |reason: String| ClientError::Unreachable {
@@ -110,7 +117,12 @@ impl ApiClient {
             let event = event.map_err(|error| self.unexpected(CHAT_PATH, &error.to_string()))?;
             let payload = Payload::of_event(&event);
             match event.name.as_deref() {
-                Some(PROGRESS_EVENT) => on_progress(decode(&self.base, payload.json())?),
+                Some(PROGRESS_EVENT) => {
+                    let call = decode(&self.base, payload.json())?;
+                    if on_progress(call).is_break() {
+                        break;
+                    }
+                }
                 Some(REPLY_EVENT) => return self.chat_answer(status, &payload, started_ms),
                 _ => return Err(refusal(502, payload.json())),
             }

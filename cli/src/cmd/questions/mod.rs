@@ -219,14 +219,14 @@ impl Pool {
 
     fn ask_patiently(&self, request: &RequestBody) -> Result<ChatAnswer, ClientError> {
         for retry in 0..BUSY_RETRIES {
-            match self.client.chat(request, drop) {
+            match self.client.chat(request) {
                 Err(error) if failure_code(&error) == Some(FailureCode::Busy) => {
                     thread::sleep(BUSY_BACKOFF.delay(retry))
                 }
                 result => return result,
             }
         }
-        self.client.chat(request, drop)
+        self.client.chat(request)
     }
 }
 

@@ -1,6 +1,7 @@
 //! The node's API, called with the token of the MCP client.
 
 use std::convert::Infallible;
+use std::ops::ControlFlow;
 use std::sync::Arc;
 
 use axum::Router;
@@ -16,6 +17,7 @@ use mesh30k_client::{ApiClient, ClientError};
 use mesh30k_runtime::supervise::spawn_blocking;
 use serde::de::DeserializeOwned;
 use serde_json::Value;
+use tokio_util::sync::CancellationToken;
 use tower_service::Service as _;
 
 use crate::error::ToolError;
@@ -71,8 +73,8 @@ impl ToolApi {
         self.upstream.send(path.to_owned(), Some(body)).await
     }
 
-    /// Sends a chat completion to the gateway, and waits for the answer without a timeout.
-    pub(crate) async fn chat(&self, body: Value) -> Result<ChatAnswer, ToolError> {
+    /// Sends a chat completion to a council, and waits for the answer without a timeout.
+    pub(crate) async fn council(&self, body: Value) -> Result<ChatAnswer, ToolError> {
         self.check("POST", CHAT_PATH)?;
         match self.upstream.clone() {
             Upstream::InProcess { api, authorization } => {
@@ -80,9 +82,7 @@ impl ToolApi {
                 let (status, bytes) = route(api, request).await?;
                 ChatAnswer::parse("/mcp", status.as_u16(), &bytes).map_err(ToolError::new)
             }
-            Upstream::Http(machine) => {
-                over_http(machine, move |client| client.chat(&body, drop)).await
-            }
+            Upstream::Http(machine) => council_over_http(machine, body).await,
         }
     }
 
@@ -153,6 +153,29 @@ async fn over_http<T: Send + 'static>(
         send(&client).map_err(explain)
     });
     sent.await.map_err(ToolError::new)?
+}
+
+/// Asks a council. If the future is dropped, the council stops when its next call starts or ends.
+async fn council_over_http(
+    machine: Arc<dyn Machine>,
+    mut body: Value,
+) -> Result<ChatAnswer, ToolError> {
+    // A blocking read cannot be interrupted, so progress events wake its thread.
+    body["stream"] = true.into();
+    body["mesh30k"]["progress"] = true.into();
+
+    let cancellation = CancellationToken::new();
+    let _cancel_on_drop = cancellation.clone().drop_guard();
+    over_http(machine, move |client| {
+        client.chat_with_progress(&body, |_| {
+            if cancellation.is_cancelled() {
+                ControlFlow::Break(())
+            } else {
+                ControlFlow::Continue(())
+            }
+        })
+    })
+    .await
 }
 
 fn no_node(reason: &str) -> ToolError {

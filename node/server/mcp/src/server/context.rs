@@ -74,9 +74,9 @@ impl Context {
         self.unless_cancelled(self.node.get(path)).await
     }
 
-    /// Returns the gateway's answer to a chat completion.
-    pub(super) async fn chat(&self, request: Value) -> Result<ChatAnswer, ToolError> {
-        self.unless_cancelled(self.node.chat(request)).await
+    /// Returns a council's answer to a chat completion.
+    pub(super) async fn council(&self, request: Value) -> Result<ChatAnswer, ToolError> {
+        self.unless_cancelled(self.node.council(request)).await
     }
 
     /// Abandons `request` if the client cancels.

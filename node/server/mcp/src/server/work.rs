@@ -121,7 +121,7 @@ impl Tool for Council {
             "messages": [{ "role": "user", "content": self.question }],
             "mesh30k": { "thorough": self.thorough },
         });
-        let answer = context.chat(request).await?;
+        let answer = context.council(request).await?;
         Ok(json!({
             "answer": answer.text,
             "is_cut_off": answer.is_cut_off,
