@@ -31,6 +31,8 @@ use crate::sectors::{SectorHandle, away, voters};
 
 /// Polling interval. New data from a feed also wakes the loop.
 pub(super) const POLL_INTERVAL: Duration = Duration::from_secs(10);
+/// Polling interval during a key rotation, whose next step `mesh30k node rotate` waits for.
+const ROTATION_POLL_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Dependencies of the duties.
 pub struct DutyParts {
@@ -149,17 +151,25 @@ impl Service {
             {
                 return;
             }
-            for op in self.due(TimeMs(clock::wall_ms())) {
+
+            let due = self.due(TimeMs(clock::wall_ms()));
+            let interval = if due.iter().any(|(duty, _)| matches!(duty, Duty::Keys)) {
+                ROTATION_POLL_INTERVAL
+            } else {
+                POLL_INTERVAL
+            };
+            for op in due {
                 tokio::select! {
                     () = stop.cancelled() => return,
                     () = submit_operation(&self.parts, op) => {}
                 }
             }
             self.publish_status();
+
             let polled = OptionFuture::from(self.parts.grid.as_ref().map(GridHandle::polled));
             tokio::select! {
                 () = stop.cancelled() => return,
-                () = shared_tick::sleep(POLL_INTERVAL) => {}
+                () = shared_tick::sleep(interval) => {}
                 Some(()) = polled => {}
             }
         }
