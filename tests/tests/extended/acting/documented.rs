@@ -31,6 +31,12 @@ impl Drop for Python {
 
 #[test]
 fn documented_subscriber_acts_at_t_until_it_is_quarantined() {
+    // A busy machine can delay the effect, but cannot make it early.
+    check_subscriber(i64::MAX);
+}
+
+/// Runs the example, whose effect may come at most `late_max_us` after T.
+fn check_subscriber(late_max_us: i64) {
     let mesh = TestMesh::start(3, 2, 6);
     let home = tempfile::tempdir().unwrap();
     let shell = Shell::of(home.path(), &mesh);
@@ -58,7 +64,7 @@ fn documented_subscriber_acts_at_t_until_it_is_quarantined() {
     );
 
     let lamp: AttachedRow = node.as_owner().unwrap().get("/v1/agents/lamp").unwrap();
-    effect_happens_at_t(&shell, lamp.agent);
+    effect_happens_at_t(&shell, lamp.agent, late_max_us);
 
     let door = shell.start(&[
         "agent",
@@ -132,9 +138,10 @@ fn lamp_line(shell: &Shell, begin: &str) -> Result<String, String> {
 /// Checks that the program acts at the target time, according to its own reading of the system
 /// clock. Earlier attempts are rechecked too, because the program's output may arrive after the
 /// report.
-fn effect_happens_at_t(shell: &Shell, lamp: AgentId) {
+fn effect_happens_at_t(shell: &Shell, lamp: AgentId, late_max_us: i64) {
+    let allowed_us = -WINDOW_US..=late_max_us;
     let mut targets_us: Vec<i64> = Vec::new();
-    wait_until("an effect within 10 ms of T", TIMEOUT, || {
+    wait_until("an effect at T", TIMEOUT, || {
         let text = format!("green-{}", targets_us.len());
         let answer = shell.run(&[
             "event",
@@ -158,11 +165,21 @@ fn effect_happens_at_t(shell: &Shell, lamp: AgentId) {
             .filter_map(|(number, at_us)| Some(acted_us(number)? - at_us))
             .collect();
         println!("effects {errors_us:?} us after T");
-        let is_met = output["acted"] == 1 && errors_us.iter().any(|us| us.abs() <= WINDOW_US);
+        let is_met = output["acted"] == 1 && errors_us.iter().any(|us| allowed_us.contains(us));
         if is_met {
             Ok(())
         } else {
             Err(format!("{errors_us:?} us after T; {output}"))
         }
     });
+}
+
+mod timing {
+    use super::*;
+
+    #[test]
+    #[ignore = "has a bound on speed: make soak"]
+    fn documented_subscriber_acts_within_10_ms() {
+        check_subscriber(WINDOW_US);
+    }
 }

@@ -1,6 +1,7 @@
 //! Forwarded ports, shells and model calls of jobs on another member.
 
 use std::net::TcpListener;
+use std::time::Duration;
 
 use mesh30k_api::tasks::TaskState;
 use mesh30k_client::via::Via;
@@ -17,6 +18,8 @@ use rustix::process::Signal;
 pub(crate) const SCRIPT: &str = include_str!("tunnels.py");
 const JOB_PORT: u16 = 8_888;
 const SERVE: &str = "python3 tunnels.py serve 8888";
+/// Tells a revoked tunnel from one whose silent peer has timed out, which takes 7 s.
+const BEFORE_SILENCE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// A command that forwards a free local port to a job.
 pub(crate) struct Forwarded {
@@ -113,6 +116,15 @@ fn only_the_submitter_reaches_a_jobs_ports_and_shells() {
     ana.wait_ready();
     assert_eq!(job.ask(&ana), identity);
 
+    let waited = remove_host(&ana, &ben, &job);
+    assert!(
+        waited < BEFORE_SILENCE_TIMEOUT,
+        "the tunnel to a removed member stayed open for {waited:?}"
+    );
+}
+
+/// Removes Ben from the mesh. Returns how long a connection to his job then stays open.
+fn remove_host(ana: &Member, ben: &Member, job: &Forwarded) -> Duration {
     // An honest node would exit, which also closes the tunnel.
     let host = ben.node.as_ref().unwrap();
     let removal = format!(
@@ -120,16 +132,13 @@ fn only_the_submitter_reaches_a_jobs_ports_and_shells() {
         host.pid()
     );
     let waited_ms: u64 = ok(
-        &ana,
+        ana,
         &format!("python3 tunnels.py time_reset {} '{removal}'", job.port),
     )
     .parse()
     .unwrap();
-    assert!(
-        waited_ms <= 2_000,
-        "the tunnel to a removed member stayed open for {waited_ms} ms"
-    );
     host.signal(Signal::CONT);
+    Duration::from_millis(waited_ms)
 }
 
 fn check_shells(ana: &Member, id: &str) {
@@ -336,4 +345,22 @@ fn check_budget(ana: &Member) {
         .split_once("but the limit is 0.5")
         .unwrap_or_else(|| panic!("{answers}"));
     assert!(paid.contains("w7") && !refused.contains("w7"), "{answers}");
+}
+
+mod timing {
+    use mesh30k_tests::speed::assert_within;
+
+    use super::*;
+
+    const REVOCATION_MAX: Duration = Duration::from_secs(2);
+
+    #[test]
+    #[ignore = "has a bound on speed: make soak"]
+    fn tunnel_to_a_removed_member_closes_in_time() {
+        assert_within("closing the tunnel", REVOCATION_MAX, || {
+            let [ana, ben] = pair();
+            let job = Forwarded::server(&ana, "job", "");
+            remove_host(&ana, &ben, &job)
+        });
+    }
 }
