@@ -9,8 +9,10 @@ use mesh30k_runtime::clock::monotonic_us;
 /// [`crate::speed`].
 pub const OUTCOME_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// The polling interval.
-const POLL: Duration = Duration::from_millis(25);
+/// The limits of the polling interval. A poll may start the CLI, so a long wait with short
+/// intervals would keep a CPU busy.
+const MIN_POLL_INTERVAL: Duration = Duration::from_millis(25);
+const MAX_POLL_INTERVAL: Duration = Duration::from_millis(500);
 
 /// A monotonic stopwatch.
 #[derive(Clone, Copy, Debug)]
@@ -65,7 +67,12 @@ pub fn wait_since<T>(
                     within.as_millis()
                 )
             }
-            Err(_) => thread::sleep(POLL),
+            Err(_) => thread::sleep(poll_interval(begin.elapsed())),
         }
     }
+}
+
+/// Returns an interval that lengthens a wait by at most a tenth.
+fn poll_interval(waited: Duration) -> Duration {
+    (waited / 10).clamp(MIN_POLL_INTERVAL, MAX_POLL_INTERVAL)
 }

@@ -93,12 +93,17 @@ impl SmallDisk {
     }
 
     pub(crate) fn fill(&self) {
+        self.leave_free(LEFT_MIB);
+    }
+
+    /// Fills all but `free_mib` of the disk, until [`Self::make_room`].
+    pub(crate) fn leave_free(&self, free_mib: u64) {
         let file = File::create(self.0.join("ballast")).unwrap();
         fallocate(
             &file,
             FallocateFlags::empty(),
             0,
-            self.free_bytes() - (LEFT_MIB << 20),
+            self.free_bytes() - (free_mib << 20),
         )
         .unwrap();
     }

@@ -10,6 +10,7 @@ use std::time::Duration;
 use mesh30k_tests::cli::Background;
 use mesh30k_tests::guide::block;
 use mesh30k_tests::member::Member;
+use mesh30k_tests::native::joined;
 
 use crate::native::lan::Lan;
 
@@ -23,9 +24,7 @@ const COMMAND_MAX: Duration = Duration::from_secs(1_200);
 fn executor_runs_functions_and_survives_node_restart() {
     let mut user = Member::init("ana");
     let installing = install(&user, "");
-    let mut host = Member::new("ben");
-    host.start("join", &format!("{} --native-jobs all", user.invite("")));
-    host.wait_ready();
+    let _host = joined(&user, "ben", "--native-jobs all");
     succeeds(installing);
 
     fs::write(
@@ -33,19 +32,24 @@ fn executor_runs_functions_and_survives_node_restart() {
         block(GUIDE, "# sweep.py"),
     )
     .unwrap();
-    assert_eq!(succeeds(python(&user, "ben", "sweep.py")), "1000 results\n");
-    succeeds(python(
-        &user,
-        "ben",
-        &format!("'{TESTS_DIR}/test_executor.py'"),
-    ));
-    succeeds(python(
-        &user,
-        "ben",
-        &format!("'{TESTS_DIR}/test_views.py'"),
-    ));
+    assert_eq!(
+        succeeds(python(&user, "sweep", "ben", "sweep.py")),
+        "1000 results\n"
+    );
 
-    let sweep = python(&user, "ben", &format!("'{TESTS_DIR}/restart.py' 2>&1"));
+    // Each file mostly waits for one job at a time, so run both at once.
+    let suites = ["test_executor.py", "test_views.py"]
+        .map(|file| python(&user, file, "ben", &format!("'{TESTS_DIR}/{file}'")));
+    for suite in suites {
+        succeeds(suite);
+    }
+
+    let sweep = python(
+        &user,
+        "restart",
+        "ben",
+        &format!("'{TESTS_DIR}/restart.py' 2>&1"),
+    );
     sweep.wait_for("restart the node now");
     user.node = None;
     sweep.wait_for("mesh30k is waiting");
@@ -102,9 +106,10 @@ fn install(user: &Member, packages: &str) -> Background {
     )
 }
 
-fn python(user: &Member, hosts: &str, arguments: &str) -> Background {
+/// Starts the user's Python. Its output files are named after `name`.
+fn python(user: &Member, name: &str, hosts: &str, arguments: &str) -> Background {
     user.shell.paste(
-        "python",
+        name,
         &format!("export TEST_HOSTS={hosts}\nexec venv/bin/python -B {arguments}"),
     )
 }
@@ -115,7 +120,7 @@ fn pytest(packages: &str, file: &str) {
     succeeds(install(&user, packages));
     let lan = Lan::start(user);
     let arguments = format!("-m pytest -p no:cacheprovider --basetemp pytest '{TESTS_DIR}/{file}'");
-    succeeds(python(&lan.founder, "ben,cleo", &arguments));
+    succeeds(python(&lan.founder, "pytest", "ben,cleo", &arguments));
 }
 
 #[track_caller]

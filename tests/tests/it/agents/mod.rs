@@ -40,13 +40,18 @@ fn attached_programs_behave_like_local_ones() {
         owner: mesh.api(2).as_owner().unwrap(),
     };
     let remote = Shell::at(home.path(), &mesh, 1);
-    bytes_and_exit_codes_arrive_unchanged(&host, &remote);
-    environment_has_no_token(&host);
-    login_has_limits_and_its_own_task_ids(&host.owner, mesh.id(2));
-    daemon_neither_delays_the_answer_nor_survives(&host);
-    for signal in [Signal::INT, Signal::KILL] {
-        stopped_program_gets_sigterm_then_sigkill(&host, signal);
-    }
+    thread::scope(|scope| {
+        // These steps mostly wait for grace periods, and share no agent or file with the others.
+        scope.spawn(|| {
+            daemon_neither_delays_the_answer_nor_survives(&host);
+            for signal in [Signal::INT, Signal::KILL] {
+                stopped_program_gets_sigterm_then_sigkill(&host, signal);
+            }
+        });
+        bytes_and_exit_codes_arrive_unchanged(&host, &remote);
+        environment_has_no_token(&host);
+        login_has_limits_and_its_own_task_ids(&host.owner, mesh.id(2));
+    });
     allowlist_holds_for_tasks(&mut mesh, &host, &remote);
     saved::saved_agents_follow_their_node(&mut mesh, 2, &host.shell);
 }
