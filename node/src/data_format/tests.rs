@@ -260,9 +260,11 @@ fn failed_step_changes_nothing() {
 fn linked_parts_stay_where_the_owner_keeps_them() {
     let dir = old_directory();
     // On Linux, this is another file system.
-    let disk = tempfile::tempdir_in("/dev/shm")
-        .or_else(|_| tempfile::tempdir())
-        .unwrap();
+    let disk = if cfg!(target_os = "linux") {
+        tempfile::tempdir_in("/dev/shm").expect("this test needs a writable /dev/shm")
+    } else {
+        tempfile::tempdir().unwrap()
+    };
     fs::create_dir(disk.path().join("db")).unwrap();
     for (name, text) in [("db/1", "x"), ("db/2", "y"), ("checkpoint", "a")] {
         fs::write(disk.path().join(name), text).unwrap();

@@ -267,18 +267,6 @@ async fn spawn_rejects_used_port_and_invalid_chain() {
 }
 
 #[tokio::test]
-async fn listens_on_both_address_families_at_one_port() {
-    let port = mesh30k_p2p::port_of(&free_tcp_address()).unwrap();
-    let mut both = config(1, TransportKind::Net);
-    both.listen = ["ip4/0.0.0.0", "ip6/::"]
-        .map(|any| format!("/{any}/tcp/{port}").parse().unwrap())
-        .to_vec();
-    let _first = start(both.clone()).await;
-    both.listen.remove(0);
-    assert!(matches!(spawn(both), Err(SpawnError::Listen { .. })));
-}
-
-#[tokio::test]
 async fn reports_ping_rtt_and_metrics() {
     let mut pinging = config(1, TransportKind::Net);
     pinging.timing.ping_interval = Duration::from_millis(50);
@@ -340,4 +328,22 @@ async fn known_host_connects_during_handshake_flood() {
     // Commands are executed in order, so this waits for the previous one.
     besieged.control.subscribe("any").await.unwrap();
     connect(&mut member, &mut besieged).await;
+}
+
+mod extended {
+    use super::*;
+
+    #[tokio::test]
+    #[ignore = "needs IPv6: make test-all"]
+    async fn listens_on_both_address_families_at_one_port() {
+        std::net::TcpListener::bind("[::1]:0").expect("this test needs IPv6");
+        let port = mesh30k_p2p::port_of(&free_tcp_address()).unwrap();
+        let mut both = config(1, TransportKind::Net);
+        both.listen = ["ip4/0.0.0.0", "ip6/::"]
+            .map(|any| format!("/{any}/tcp/{port}").parse().unwrap())
+            .to_vec();
+        let _first = start(both.clone()).await;
+        both.listen.remove(0);
+        assert!(matches!(spawn(both), Err(SpawnError::Listen { .. })));
+    }
 }
