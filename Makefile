@@ -64,6 +64,7 @@ test-all: test extended-tools ## run everything that CI runs (needs root and mic
 	@setsid $(IDLE) make --no-print-directory verify doctests & \
 		lints=$$!; trap 'kill -- -$$lints 2>/dev/null || true' EXIT; \
 		$(EXTENDED_FOLDERS); wait $$lints
+	@.tools/dependency-cache.sh save
 	@$(STAGE) demo $(MESH30K) testnet up --once --json
 
 .PHONY: test-extended
