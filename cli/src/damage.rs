@@ -4,13 +4,12 @@
 //! are opened.
 
 use std::convert::Infallible;
-use std::fs::File;
 use std::path::Path;
 use std::time::Duration;
 use std::{fs, io};
 
 use anyhow::Result;
-use mesh30k_config::datadir::{self, DataDirError};
+use mesh30k_config::datadir::{self, DataDirError, DirLock};
 use mesh30k_files::{TEMPORARY_SUFFIX, if_present, spare};
 use mesh30k_node::data_format::{self, State};
 use mesh30k_runtime::shared_tick;
@@ -81,7 +80,7 @@ pub(crate) async fn keep_locked(dir: &Path) -> Infallible {
     }
 }
 
-fn restore_lock(dir: &Path, held: &mut Option<File>) -> Result<()> {
+fn restore_lock(dir: &Path, held: &mut Option<DirLock>) -> Result<()> {
     if datadir::holder(dir).is_some() {
         return Ok(());
     }

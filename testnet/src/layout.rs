@@ -10,13 +10,13 @@
 //! DIR/node-1/           a node's configuration, log and data directory
 //! ```
 
-use std::fs::{self, File};
+use std::fs;
 use std::net::SocketAddr;
 use std::os::unix::fs::DirBuilderExt as _;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, Result, anyhow, bail};
-use mesh30k_config::datadir::{self, DataDir, DataDirError};
+use mesh30k_config::datadir::{self, DataDir, DataDirError, DirLock};
 use mesh30k_config::{BootstrapNode, NetworkDescription, NetworkFile, Value, compose};
 use mesh30k_files::Access;
 use mesh30k_keys::identity::{ACCOUNT_KEY_FILE, NodeIdentity, read_account_key};
@@ -108,7 +108,7 @@ pub struct Layout {
     /// The genesis of the testnet's ledger.
     pub genesis: Genesis,
     /// Exclusive lock on the directory.
-    _lock: File,
+    _lock: DirLock,
 }
 
 /// The contents of `layout.json`.
@@ -478,7 +478,7 @@ impl UserKeys {
 }
 
 /// Locks the directory until the returned file is closed.
-fn claim(dir: &Path) -> Result<File> {
+fn claim(dir: &Path) -> Result<DirLock> {
     datadir::lock(dir).map_err(|error| match error {
         DataDirError::InUse { pid, .. } => anyhow!(
             "a testnet is already running in {}{}; stop it with `mesh30k testnet down`, or choose \

@@ -147,8 +147,7 @@ pub struct DataDir {
     path: PathBuf,
     store_id: [u8; 32],
     has_run: bool,
-    /// The lock lasts as long as this file is open.
-    _lock: File,
+    _lock: DirLock,
 }
 
 impl DataDir {
@@ -296,12 +295,27 @@ impl DataDir {
     }
 }
 
+/// The lock on a directory. Dropping it releases the lock.
+#[derive(Debug)]
+pub struct DirLock(File);
+
+impl Drop for DirLock {
+    fn drop(&mut self) {
+        // Closing the file is not enough. A child that another thread is starting shares the file,
+        // and so the lock, until it calls `exec`.
+        let _ = self.0.unlock();
+    }
+}
+
 /// Returns the PID of the process that holds a directory's lock, if any. Checking does not disturb
 /// the lock.
 pub fn holder(path: &Path) -> Option<u32> {
     let mut file = File::open(path.join("lock")).ok()?;
     match flock(&file, FlockOperation::NonBlockingLockShared) {
-        Ok(()) => None,
+        Ok(()) => {
+            drop(DirLock(file));
+            None
+        }
         Err(_) => read_pid(&mut file),
     }
 }
@@ -315,12 +329,12 @@ fn make_folder(path: &Path) -> Result<(), DataDirError> {
     })
 }
 
-/// Locks a directory until the returned file is closed or the process exits. The lock uses `flock`,
+/// Locks a directory until the returned lock is dropped or the process exits. It uses `flock`,
 /// so a stale lock file from a crash is harmless.
 ///
 /// # Errors
 /// [`DataDirError::InUse`] or [`DataDirError::Io`].
-pub fn lock(dir: &Path) -> Result<File, DataDirError> {
+pub fn lock(dir: &Path) -> Result<DirLock, DataDirError> {
     let path = dir.join("lock");
     let io = |action| {
         let path = path.clone();
@@ -353,7 +367,7 @@ pub fn lock(dir: &Path) -> Result<File, DataDirError> {
         .and_then(|()| file.rewind())
         .and_then(|()| writeln!(file, "{}", std::process::id()));
     written.map_err(io("writing"))?;
-    Ok(file)
+    Ok(DirLock(file))
 }
 
 fn read_pid(file: &mut File) -> Option<u32> {
@@ -455,6 +469,16 @@ mod tests {
         drop(first);
         assert_eq!(holder(dir.path()), None);
         assert_eq!(DataDir::open(dir.path()).unwrap().store_id(), id);
+    }
+
+    #[test]
+    fn lock_is_released_while_a_child_shares_its_file() {
+        let dir = tempfile::tempdir().unwrap();
+        let held = lock(dir.path()).unwrap();
+        // `dup` shares an open file in the same way as `fork`.
+        let _inherited = held.0.try_clone().unwrap();
+        drop(held);
+        lock(dir.path()).unwrap();
     }
 
     #[test]

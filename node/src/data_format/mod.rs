@@ -17,10 +17,9 @@ mod steps;
 #[cfg(test)]
 mod tests;
 
-use std::fs::File;
 use std::path::Path;
 
-use mesh30k_config::datadir::DataDir;
+use mesh30k_config::datadir::{DataDir, DirLock};
 
 pub use self::draft::Draft;
 pub use self::error::FormatError;
@@ -85,6 +84,6 @@ pub fn record(dir: &Path, version: usize) -> Result<(), FormatError> {
 /// # Errors
 /// [`FormatError::DiskFull`], [`FormatError::Step`], [`FormatError::Io`], or as for [`inspect`]. No
 /// data is lost, and the call can be repeated.
-pub fn migrate(dir: &Path, _lock: &File, announce: &dyn Fn(&str)) -> Result<(), FormatError> {
+pub fn migrate(dir: &Path, _lock: &DirLock, announce: &dyn Fn(&str)) -> Result<(), FormatError> {
     Migration::new(dir, STEPS).run(announce)
 }

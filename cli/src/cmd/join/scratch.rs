@@ -1,12 +1,12 @@
 //! The directory of a temporary member. Each run has its own, so one command line works many times
 //! on one machine.
 
-use std::fs::{self, File, Permissions};
+use std::fs::{self, Permissions};
 use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _};
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, Result};
-use mesh30k_config::datadir::{self, DataDirError};
+use mesh30k_config::datadir::{self, DataDirError, DirLock};
 use rustix::process::geteuid;
 
 use crate::claim::Claim;
@@ -23,7 +23,7 @@ pub(super) struct ScratchDir {
     root: PathBuf,
     pub(super) folder: NodeDir,
     /// Unlike the node's own lock, this one is also held while the machine applies.
-    lock: Option<File>,
+    lock: Option<DirLock>,
 }
 
 impl ScratchDir {
@@ -112,7 +112,7 @@ fn delete_if_abandoned(root: &Path) -> Result<()> {
     }
 }
 
-fn delete(root: &Path, lock: File) -> Result<()> {
+fn delete(root: &Path, lock: DirLock) -> Result<()> {
     let remove = |dir: &Path| {
         mesh30k_native::remove_tree(dir).with_context(|| format!("deleting {}", dir.display()))
     };
