@@ -12,7 +12,7 @@ use rustix::process::{Pid, Signal, kill_process};
 use crate::mesh::TestMesh;
 use crate::program::program;
 use crate::tasks::wasi_program;
-use crate::wait::{OUTCOME_TIMEOUT, wait_until};
+use crate::wait::{OUTCOME_TIMEOUT, wait_closely, wait_until};
 
 /// The exit code of `mesh30k run` if the task is refused, or a part has no result.
 pub const MESH_FAILED: i32 = 125;
@@ -325,7 +325,7 @@ impl Background {
                 .expect("own child")
                 .ok_or_else(|| self.said())
         };
-        let code = wait_until("it ends", timeout, ended).code();
+        let code = wait_closely("it ends", timeout, ended).code();
         CommandOutput {
             code,
             stdout: read(&self.out),

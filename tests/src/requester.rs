@@ -11,7 +11,7 @@ use tempfile::TempDir;
 
 use crate::cli::{Background, CommandOutput, Shell, unwrapped};
 use crate::mesh::TestMesh;
-use crate::wait::{OUTCOME_TIMEOUT, wait_until};
+use crate::wait::{OUTCOME_TIMEOUT, wait_closely, wait_until};
 
 /// A shell at one node. Its home directory contains `toolbox.wasm` and `colstats.wasm`.
 pub struct Requester {
@@ -127,7 +127,7 @@ impl Requester {
     #[track_caller]
     pub fn wait_for_stage(&self, task: &Hash, stage: Stage) {
         let api = self.api();
-        wait_until(
+        wait_closely(
             &format!("the task is {stage}"),
             OUTCOME_TIMEOUT,
             || match api.task_timeline(task).unwrap() {

@@ -37,6 +37,8 @@ pub fn pause(length: Duration) {
 
 /// Polls `look` until it returns `Ok`. An `Err` from `look` should describe the current state.
 ///
+/// The polling interval grows from 25 ms to 500 ms. If that matters, use [`wait_closely`].
+///
 /// # Panics
 /// Panics after `within`, with `what` and the last state in the message.
 #[track_caller]
@@ -53,6 +55,27 @@ pub fn wait_since<T>(
     begin: Stopwatch,
     what: &str,
     within: Duration,
+    look: impl FnMut() -> Result<T, String>,
+) -> T {
+    poll(begin, what, within, MAX_POLL_INTERVAL, look)
+}
+
+/// Like [`wait_until`], but polls every 25 ms without backoff. Use it to measure a duration, to
+/// catch a brief state, or when each poll does a part of the work.
+///
+/// # Panics
+/// Panics after `within`, with `what` and the last state in the message.
+#[track_caller]
+pub fn wait_closely<T>(what: &str, within: Duration, look: impl FnMut() -> Result<T, String>) -> T {
+    poll(Stopwatch::start(), what, within, MIN_POLL_INTERVAL, look)
+}
+
+#[track_caller]
+fn poll<T>(
+    begin: Stopwatch,
+    what: &str,
+    within: Duration,
+    max_interval: Duration,
     mut look: impl FnMut() -> Result<T, String>,
 ) -> T {
     loop {
@@ -67,12 +90,12 @@ pub fn wait_since<T>(
                     within.as_millis()
                 )
             }
-            Err(_) => thread::sleep(poll_interval(begin.elapsed())),
+            Err(_) => thread::sleep(poll_interval(begin.elapsed(), max_interval)),
         }
     }
 }
 
 /// Returns an interval that lengthens a wait by at most a tenth.
-fn poll_interval(waited: Duration) -> Duration {
-    (waited / 10).clamp(MIN_POLL_INTERVAL, MAX_POLL_INTERVAL)
+fn poll_interval(waited: Duration, max_interval: Duration) -> Duration {
+    (waited / 10).clamp(MIN_POLL_INTERVAL, max_interval)
 }

@@ -18,7 +18,7 @@ use mesh30k_ledger::types::{AgentId, NodeId};
 use mesh30k_tests::cli::{Background, Shell};
 use mesh30k_tests::internet::{Internet, Machine, Router};
 use mesh30k_tests::tasks::paid_cat;
-use mesh30k_tests::wait::{Stopwatch, wait_since, wait_until};
+use mesh30k_tests::wait::{Stopwatch, wait_closely, wait_until};
 use rustix::process::Signal;
 use tempfile::TempDir;
 
@@ -189,7 +189,8 @@ impl Network {
             to: agents.iter().copied().map(Recipient::Id).collect(),
             ..EventRequest::cascade(Strategy::Hold)
         };
-        wait_since(since, &format!("useful after {after}"), TIMEOUT, || {
+        let remaining = TIMEOUT.saturating_sub(since.elapsed());
+        wait_closely(&format!("useful after {after}"), remaining, || {
             let (_, report) =
                 events::run(&operator, &order, TIMEOUT).map_err(|error| error.to_string())?;
             if report.acted != agents.len() as u64 || report.hedged > 0 {

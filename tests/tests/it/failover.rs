@@ -7,7 +7,7 @@ use mesh30k_tests::chain::block;
 use mesh30k_tests::history::Acknowledged;
 use mesh30k_tests::load::Load;
 use mesh30k_tests::mesh::TestMesh;
-use mesh30k_tests::wait::{OUTCOME_TIMEOUT, Stopwatch, wait_until};
+use mesh30k_tests::wait::{OUTCOME_TIMEOUT, Stopwatch, wait_closely};
 
 /// The only node that is not a validator.
 const OBSERVER: u32 = 5;
@@ -89,7 +89,7 @@ fn fail_over(mesh: &mut TestMesh, load: &Load) -> Duration {
 /// Waits for a final block above `before` from a new proposer. Blocks from the killed leader do not
 /// count, because they were already in flight.
 fn wait_for_block_of_another(mesh: &TestMesh, nodes: &[u32], before: Height, killed_node: NodeId) {
-    wait_until("a final block of a new leader", OUTCOME_TIMEOUT, || {
+    wait_closely("a final block of a new leader", OUTCOME_TIMEOUT, || {
         let mut tip = before;
         let mut is_new = false;
         for number in nodes {

@@ -12,7 +12,7 @@ use mesh30k_tests::cli::Shell;
 use mesh30k_tests::mesh::TestMesh;
 use mesh30k_tests::requester::Requester;
 use mesh30k_tests::tasks::{paid_cat, sandbox_workers};
-use mesh30k_tests::wait::wait_until;
+use mesh30k_tests::wait::{wait_closely, wait_until};
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::Value;
 
@@ -94,7 +94,7 @@ fn pending(mesh: &mut TestMesh, user: &Requester, host: &Host) -> (Hash, Vec<Pid
         mesh.id(host.number)
     ));
     let node = mesh.pid(host.number);
-    let suspended = wait_until("the host works on the part", DUE_MAX, || {
+    let suspended = wait_closely("the host works on the part", DUE_MAX, || {
         let mut workers = sandbox_workers(node);
         workers.retain(|worker| kill_process(*worker, Signal::STOP).is_ok());
         if workers.is_empty() {

@@ -6,7 +6,7 @@ use mesh30k_ledger::types::Height;
 use mesh30k_tests::chain::block_id;
 use mesh30k_tests::cli::Shell;
 use mesh30k_tests::mesh::{RETURN_MAX, TestMesh};
-use mesh30k_tests::wait::{OUTCOME_TIMEOUT, wait_until};
+use mesh30k_tests::wait::{OUTCOME_TIMEOUT, wait_closely, wait_until};
 
 use super::attacker::{Abuse, Takeover};
 use super::intruder::{HONEST, Intruder};
@@ -25,7 +25,7 @@ fn split(abuse: Abuse) -> (TestMesh, Intruder) {
     mesh.pay(OBSERVER);
     let intruder = Intruder::replace_offender(&mut mesh);
     let remote = attack(&mut mesh, &intruder, Takeover::Election, abuse);
-    wait_until("the order is split", OUTCOME_TIMEOUT, || {
+    wait_closely("the order is split", OUTCOME_TIMEOUT, || {
         remote.has_split().then_some(()).ok_or_else(String::new)
     });
     assert_payments_resume_within(&mesh, &format!("{abuse:?}"), SOAK / 2, RESUME_MAX);

@@ -12,7 +12,7 @@ use mesh30k_client::wallet::WalletError;
 use mesh30k_ledger::operation::{Operation, Transfer};
 use mesh30k_ledger::types::{Height, NodeId, Uftns};
 use mesh30k_tests::mesh::TestMesh;
-use mesh30k_tests::wait::{OUTCOME_TIMEOUT, Stopwatch, wait_until};
+use mesh30k_tests::wait::{OUTCOME_TIMEOUT, Stopwatch, wait_closely, wait_until};
 use rustix::fs::{FallocateFlags, fallocate, statvfs};
 
 /// Size of the test disk, in MiB. The node's free-space thresholds follow.
@@ -140,7 +140,7 @@ fn transfer_leadership(mesh: &mut TestMesh) -> Duration {
     let others: Vec<u32> = (1..=4).filter(|number| *number != leader).collect();
     mesh.stop(leader);
     let stopped = Stopwatch::start();
-    wait_until("another leader", OUTCOME_TIMEOUT, || {
+    wait_closely("another leader", OUTCOME_TIMEOUT, || {
         let said: Vec<Option<NodeId>> = others
             .iter()
             .map(|number| mesh.status(*number).unwrap().leader)

@@ -11,7 +11,7 @@ use mesh30k_testnet::layout::OPERATOR;
 use mesh30k_tests::history::Acknowledged;
 use mesh30k_tests::load::Load;
 use mesh30k_tests::mesh::{RETURN_MAX, TestMesh};
-use mesh30k_tests::wait::{OUTCOME_TIMEOUT, Stopwatch, wait_since, wait_until};
+use mesh30k_tests::wait::{OUTCOME_TIMEOUT, Stopwatch, wait_closely, wait_since, wait_until};
 
 /// The total number of agents: 12 on each of five nodes, all in one sector.
 const AGENTS: usize = 60;
@@ -53,7 +53,7 @@ fn coordinator(mesh: &mut TestMesh) -> Duration {
 
     mesh.kill(number);
     let killed = Stopwatch::start();
-    wait_until(
+    wait_closely(
         "every other node knows another coordinator",
         OUTCOME_TIMEOUT,
         || {

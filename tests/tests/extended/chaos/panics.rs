@@ -9,7 +9,7 @@ use mesh30k_client::events::{EventRequest, run};
 use mesh30k_runtime::supervise::EXIT_CRITICAL_FAILURE;
 use mesh30k_testnet::layout::OPERATOR;
 use mesh30k_tests::mesh::TestMesh;
-use mesh30k_tests::wait::{OUTCOME_TIMEOUT, Stopwatch, wait_until};
+use mesh30k_tests::wait::{OUTCOME_TIMEOUT, Stopwatch, wait_closely, wait_until};
 
 /// The time allowed for the mesh to complete a cascade after the task or process restarts.
 const BACK_MAX: Duration = Duration::from_secs(10);
@@ -81,7 +81,7 @@ fn panics(mesh: &mut TestMesh, task: &str, number: u32) -> Duration {
         mesh.restart(number);
     }
     let again = Stopwatch::start();
-    wait_until(
+    wait_closely(
         &format!("the demo after a panic in {task} of node {number}"),
         OUTCOME_TIMEOUT,
         || {

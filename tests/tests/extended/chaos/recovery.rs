@@ -2,17 +2,20 @@
 //! commands resume the chain.
 
 use std::path::Path;
+use std::time::Duration;
 
 use mesh30k_ledger::types::{Hash, Height};
 use mesh30k_tests::chain::{block, block_id};
 use mesh30k_tests::cli::Shell;
 use mesh30k_tests::mesh::{RETURN_MAX, TestMesh};
-use mesh30k_tests::wait::wait_until;
+use mesh30k_tests::wait::{Stopwatch, wait_until};
 
 /// An observer that is offline during the recovery and is not given the restart command.
 const AWAY: u32 = 6;
 /// The two surviving validators and one observer.
 const LEFT: [u32; 3] = [1, 2, 5];
+/// The time without a block that shows a halt. An idle chain has a block every 5 s.
+const HALTED_AFTER: Duration = Duration::from_millis(7_500);
 
 #[test]
 fn documented_commands_recover_lost_quorum() {
@@ -169,21 +172,18 @@ fn documented_commands_recover_lost_quorum() {
 /// Waits until the survivors have the same final block and the chain has halted. Returns the height
 /// of that block.
 fn wait_for_halt(mesh: &TestMesh) -> Height {
-    let heights = |mesh: &TestMesh| LEFT.map(|number| mesh.height(number));
-    let mut last = (heights(mesh), 0);
+    let mut last = LEFT.map(|number| mesh.height(number));
+    let mut unchanged = Stopwatch::start();
     wait_until("the chain halts", RETURN_MAX, || {
-        let now = heights(mesh);
-        last = if now == last.0 {
-            (now, last.1 + 1)
-        } else {
-            (now, 0)
-        };
-        // The chain has halted after 300 polls (over 7 s) without a block. An idle chain has one
-        // every 5 s.
-        if last.1 >= 300 && now.iter().all(|height| *height == now[0]) {
+        let now = LEFT.map(|number| mesh.height(number));
+        if now != last {
+            last = now;
+            unchanged = Stopwatch::start();
+        }
+        if unchanged.elapsed() >= HALTED_AFTER && now.iter().all(|height| *height == now[0]) {
             Ok(now[0])
         } else {
-            Err(format!("{last:?}"))
+            Err(format!("{now:?}"))
         }
     })
 }

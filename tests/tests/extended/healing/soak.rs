@@ -17,7 +17,7 @@ use mesh30k_runtime::clock::wall_us;
 use mesh30k_testnet::layout::OPERATOR;
 use mesh30k_tests::mesh::TestMesh;
 use mesh30k_tests::tasks::paid_cat;
-use mesh30k_tests::wait::{Stopwatch, wait_until};
+use mesh30k_tests::wait::{Stopwatch, wait_closely, wait_until};
 use rustix::process::Signal;
 
 use super::{WAIT_MAX, ask, attach_counter, heal, only_counter, paste, saying, shell_at, signal};
@@ -176,7 +176,7 @@ impl Soak {
             if !stays_dead {
                 self.mesh.supervise();
             }
-            wait_until("the office is filled", WHOLE_MAX, || {
+            wait_closely("the office is filled", WHOLE_MAX, || {
                 let tree = self
                     .mesh
                     .tree(self.query_node)
@@ -274,7 +274,7 @@ fn until_whole(operator: &Wallet, sector: &SectorRow) -> Vec<EventReport> {
         ..EventRequest::cascade(Strategy::Hold)
     };
     let mut reports = Vec::new();
-    wait_until("an event reaches every agent", WHOLE_MAX, || {
+    wait_closely("an event reaches every agent", WHOLE_MAX, || {
         let (_, report) =
             events::run(operator, &order, WAIT_MAX).map_err(|error| error.to_string())?;
         reports.push(report.clone());

@@ -7,7 +7,7 @@ use mesh30k_api::mesh::AgentRow;
 use mesh30k_ledger::parameters::Parameter;
 use mesh30k_ledger::types::AgentClass;
 use mesh30k_membership_core::health::Mode;
-use mesh30k_tests::wait::wait_until;
+use mesh30k_tests::wait::{wait_closely, wait_until};
 
 use super::{GrownMesh, TIMEOUT};
 use crate::healing::{attach_counter, heal, saying, shell_at};
@@ -41,7 +41,7 @@ fn emergency_saves_checkpoints_and_heal_repairs() {
         agents: vec![lost],
         fault: Some(Fault::WrongContext),
     };
-    wait_until(
+    wait_closely(
         "heal comes before the coordinator's own reload",
         TIMEOUT,
         || {

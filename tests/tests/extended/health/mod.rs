@@ -23,7 +23,7 @@ use mesh30k_testnet::size::Size;
 use mesh30k_tests::mesh::TestMesh;
 use mesh30k_tests::program::program;
 use mesh30k_tests::tasks::paid_cat;
-use mesh30k_tests::wait::wait_until;
+use mesh30k_tests::wait::{wait_closely, wait_until};
 
 const TIMEOUT: Duration = Duration::from_secs(90);
 
@@ -118,7 +118,7 @@ impl GrownMesh {
     #[track_caller]
     fn sees(&self, what: &str, holds: impl Fn(&HealthReport) -> bool) {
         for number in self.mesh.numbers() {
-            wait_until(&format!("node {number}: {what}"), TIMEOUT, || {
+            wait_closely(&format!("node {number}: {what}"), TIMEOUT, || {
                 match self.mesh.api(number).health() {
                     Ok(report) if holds(&report) => Ok(()),
                     report => Err(format!("{report:?}")),

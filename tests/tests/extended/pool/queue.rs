@@ -7,7 +7,7 @@ use mesh30k_api::tasks::{Stage, TaskStatus};
 use mesh30k_tests::cli::{MESH_FAILED, unwrapped};
 use mesh30k_tests::member::Member;
 use mesh30k_tests::native::{Lab, exits, ok, start};
-use mesh30k_tests::wait::{Stopwatch, pause, wait_until};
+use mesh30k_tests::wait::{wait_closely, wait_until};
 
 use crate::chaos::full_disk::{RESUME_MIB, SmallDisk};
 
@@ -198,24 +198,18 @@ fn flood_leaves_the_reserve_free(user: &Member, disk: &SmallDisk) {
     let script = "mesh30k run builtin:toolbox --host cleo --max-output 92MiB --text '' -- flood";
     let mut flood = start(user, "flood", script);
 
-    // `wait_until` backs off, and could miss a file that exists only briefly.
-    let started = Stopwatch::start();
-    loop {
+    wait_closely("the flood ends", WAIT_MAX, || {
         let free_mib = disk.free_bytes() >> 20;
         assert!(
             free_mib >= RESUME_MIB,
             "the job has left {free_mib} MiB free, but the reserve is {RESUME_MIB} MiB"
         );
         if flood.has_ended() {
-            break;
+            Ok(())
+        } else {
+            Err(flood.said())
         }
-        assert!(
-            started.elapsed() < WAIT_MAX,
-            "the flood has not ended: {}",
-            flood.said()
-        );
-        pause(Duration::from_millis(25));
-    }
+    });
     disk.make_room();
 
     let output = flood.ended();

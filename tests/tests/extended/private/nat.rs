@@ -12,7 +12,7 @@ use mesh30k_tests::member::{MESH, Member};
 use mesh30k_tests::native;
 use mesh30k_tests::stand_in::{StandIn, wait_for_servers};
 use mesh30k_tests::tools::installed;
-use mesh30k_tests::wait::{OUTCOME_TIMEOUT, Stopwatch, wait_until};
+use mesh30k_tests::wait::{OUTCOME_TIMEOUT, Stopwatch, wait_closely, wait_until};
 
 use crate::native::tunnels::{self, Forwarded};
 use crate::native::via;
@@ -72,7 +72,7 @@ impl Site {
     /// Waits until a task on another machine succeeds.
     fn works_again(&self, text: &str) {
         let since = Stopwatch::start();
-        wait_until(text, OUTCOME_TIMEOUT, || {
+        wait_closely(text, OUTCOME_TIMEOUT, || {
             let output = self.enter().shell.run(&[
                 "run",
                 "toolbox.wasm",

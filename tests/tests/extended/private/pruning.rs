@@ -6,7 +6,7 @@ use mesh30k_api::carbon::CarbonSummary;
 use mesh30k_client::carbon_totals::CarbonTotals;
 use mesh30k_ledger::types::{Height, NodeId};
 use mesh30k_tests::member::{MESH, Member};
-use mesh30k_tests::wait::{OUTCOME_TIMEOUT, wait_until};
+use mesh30k_tests::wait::{OUTCOME_TIMEOUT, wait_closely, wait_until};
 
 /// Twice the time that the Raft group of a finished epoch keeps running (`GROUP_LINGERS`). No API
 /// shows when it stops.
@@ -149,7 +149,7 @@ fn prune_a_common_block_after(members: &[&Member], after: Height) {
             .is_err_and(|error| error.to_string().contains("was pruned"))
     };
     let is_pruned = |at: u64| members.iter().all(|member| has_pruned(member, at));
-    wait_until("a block is pruned", OUTCOME_TIMEOUT, || {
+    wait_closely("a block is pruned", OUTCOME_TIMEOUT, || {
         // Free work makes blocks.
         members[0]
             .shell

@@ -16,7 +16,7 @@ use mesh30k_testnet::process::NodeProcess;
 use mesh30k_testnet::size::Size;
 use mesh30k_testnet::traffic::TrafficMeter;
 use mesh30k_tests::program::program;
-use mesh30k_tests::wait::{OUTCOME_TIMEOUT, Stopwatch, wait_until};
+use mesh30k_tests::wait::{OUTCOME_TIMEOUT, pause, wait_until};
 
 const VALIDATORS: u32 = 4;
 /// Only the validators and these six volunteers are reachable. Each volunteer serves about three of
@@ -103,10 +103,10 @@ impl Network {
         let api_ports: BTreeMap<u32, u16> = newest
             .map(|number| (self.processes[&number].pid(), self.node(number).api.port()))
             .collect();
-        pass(SETTLING);
+        pause(SETTLING);
         let mut meter = TrafficMeter::start(api_ports.clone()).unwrap();
         for _ in 0..SAMPLES {
-            pass(SAMPLE_EVERY);
+            pause(SAMPLE_EVERY);
             meter.sample().unwrap();
         }
         let traffic: Vec<_> = api_ports.keys().map(|pid| meter.of(*pid)).collect();
@@ -122,17 +122,6 @@ impl Network {
             median(traffic.iter().map(|it| it.bytes_per_s)),
         ]
     }
-}
-
-fn pass(time: Duration) {
-    let watch = Stopwatch::start();
-    wait_until("time passes", time, || {
-        if watch.elapsed() >= time {
-            Ok(())
-        } else {
-            Err(String::new())
-        }
-    });
 }
 
 fn median(values: impl Iterator<Item = f64>) -> f64 {

@@ -7,7 +7,7 @@ use mesh30k_ledger::operation::{Operation, Transfer};
 use mesh30k_ledger::types::{Height, TxId, Uftns};
 use mesh30k_tests::cli::Shell;
 use mesh30k_tests::mesh::TestMesh;
-use mesh30k_tests::wait::wait_until;
+use mesh30k_tests::wait::{wait_closely, wait_until};
 use serde_json::Value;
 
 const TIMEOUT: Duration = Duration::from_secs(60);
@@ -45,7 +45,7 @@ fn node_prunes_old_blocks_but_keeps_own_receipts() {
     let own = pay_self("alice", PRUNING);
     // A node keeps its latest blocks whatever their age, so add some.
     let mut others = Vec::new();
-    let (pruned, id) = wait_until("a block is pruned", TIMEOUT, || {
+    let (pruned, id) = wait_closely("a block is pruned", TIMEOUT, || {
         let row = pay_self("bob", VALIDATOR);
         others.push((row.height.unwrap(), row.id));
         let is_pruned = |(height, _): &(Height, TxId)| {

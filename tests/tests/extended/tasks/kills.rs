@@ -10,7 +10,7 @@ use mesh30k_tests::audit::Audit;
 use mesh30k_tests::mesh::{RETURN_MAX, TestMesh};
 use mesh30k_tests::store::write_ahead_log;
 use mesh30k_tests::tasks::{sandbox_workers, submit, toolbox_task};
-use mesh30k_tests::wait::{OUTCOME_TIMEOUT, wait_until};
+use mesh30k_tests::wait::{OUTCOME_TIMEOUT, wait_closely, wait_until};
 use rustix::process::{Signal, kill_process};
 
 use super::four_nodes;
@@ -155,7 +155,7 @@ fn has_ended(api: &ApiClient, task: &Hash) -> bool {
 }
 
 fn wait_for_entries(api: &ApiClient, task: &Hash, count: u32) {
-    wait_until(
+    wait_closely(
         &format!("the timeline has {count} entries"),
         OUTCOME_TIMEOUT,
         || {
@@ -188,7 +188,7 @@ fn kill(mesh: &mut TestMesh, victim: Victim, host: u32, task: &Hash) {
 fn kill_workers(mesh: &mut TestMesh, task: &Hash) {
     let api = owner(mesh);
     let nodes = [REQUESTER, HOSTS[0], HOSTS[1]].map(|number| mesh.pid(number));
-    wait_until("a worker is killed", OUTCOME_TIMEOUT, || {
+    wait_closely("a worker is killed", OUTCOME_TIMEOUT, || {
         let workers = nodes.into_iter().flat_map(sandbox_workers);
         let killed = workers
             .filter(|worker| kill_process(*worker, Signal::KILL).is_ok())

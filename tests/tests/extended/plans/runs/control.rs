@@ -3,7 +3,7 @@
 use mesh30k_api::tasks::TaskState;
 use mesh30k_ledger::types::{Hash, Uftns};
 use mesh30k_plans_core::api::{AuditEntry, RunState};
-use mesh30k_tests::wait::{OUTCOME_TIMEOUT, wait_until};
+use mesh30k_tests::wait::{OUTCOME_TIMEOUT, wait_closely, wait_until};
 use mesh30k_types::failure::FailureCode;
 use serde_json::json;
 
@@ -43,7 +43,7 @@ pub(super) fn budget_pauses_and_results_are_reused(scene: &Scene) {
     // Each budget is larger than the last, until one is enough.
     let mut budget = 0;
     let mut pauses = 0;
-    let done = wait_until("a budget is enough", OUTCOME_TIMEOUT, || {
+    let done = wait_closely("a budget is enough", OUTCOME_TIMEOUT, || {
         let row = scene.detail(run).run;
         assert!(
             row.cost_uftns <= row.budget_uftns && row.state != RunState::Failed,

@@ -10,7 +10,7 @@ use mesh30k_ledger::types::{Hash, Uftns};
 use mesh30k_plans_core::api::{Question, RunRow, RunState};
 use mesh30k_store::{Batch, Store, Table};
 use mesh30k_tests::store::{run_item_key, snapshot};
-use mesh30k_tests::wait::{OUTCOME_TIMEOUT, wait_until};
+use mesh30k_tests::wait::{OUTCOME_TIMEOUT, wait_closely, wait_until};
 use serde_json::json;
 
 use super::{NODE, Scene};
@@ -191,7 +191,7 @@ fn plan(rounds: u32) -> String {
 
 /// Answers the run's questions until this many calls are done.
 fn continue_until(scene: &Scene, run: Hash, calls: u32, answers: &mut Vec<&str>) -> RunRow {
-    wait_until(
+    wait_closely(
         &format!("{calls} calls are done"),
         2 * OUTCOME_TIMEOUT,
         || {
