@@ -33,6 +33,9 @@ const SALT_UFTNS: u64 = 1 << 16;
 /// Interval at which [`Wallet::execute`] checks whether another transaction has used its nonce.
 /// Finality ends the wait at once.
 const CHECK_INTERVAL: Duration = Duration::from_millis(250);
+/// Number of times that [`Wallet::execute`] restarts its timeout because another transaction of the
+/// account went first.
+const TIMEOUT_RESTARTS_MAX: u32 = 100;
 const MANDATE_VALIDITY_MS: u64 = 7 * 24 * 3_600 * 1_000;
 /// Maximum clock skew correction. It limits how far a node with a false clock can extend a
 /// signature's validity.
@@ -235,7 +238,7 @@ impl Wallet {
     ///
     /// # Errors
     /// Fails if the node refuses the transaction, the ledger rejects it, or it is not final within
-    /// `timeout`.
+    /// `timeout`. The timeout restarts with each higher nonce, at most 100 times.
     pub fn execute(&self, op: Operation, timeout: Duration) -> Result<TransactionRow, WalletError> {
         self.execute_with(op, timeout, || self.now().plus_ms(VALIDITY_MS), |_| ())
     }
@@ -271,7 +274,16 @@ impl Wallet {
         let timeout_ms = u64::try_from(timeout.as_millis()).unwrap_or(u64::MAX);
         let mut deadline_ms = wall_ms().saturating_add(timeout_ms);
         let mut account = self.row()?;
+        let mut highest_nonce = account.pending_nonce;
+        let mut restarts = 0;
         loop {
+            // Waiting behind the account's other transactions is not a failure.
+            if account.pending_nonce > highest_nonce && restarts < TIMEOUT_RESTARTS_MAX {
+                highest_nonce = account.pending_nonce;
+                restarts += 1;
+                deadline_ms = wall_ms().saturating_add(timeout_ms);
+            }
+
             let began_ms = wall_ms();
             let signed = self.sign_salted(account.pending_nonce, valid_until(), op.clone())?;
             // The time that the user takes to confirm a signature in ssh-agent does not count.
