@@ -53,7 +53,7 @@ install: ## build an optimised binary and put it on the PATH (BINDIR=~/.cargo/bi
 .PHONY: test
 test: build-tests ## run the quick tests, which need no root, browser or model (ARGS=FILTER runs some)
 	@# Many tests wait for timers or nodes, so one thread per CPU would leave it idle.
-	@$(STAGE) tests cargo test --locked --workspace --tests --no-fail-fast -- --quiet --test-threads $$((3 * $(CPUS))) $(ARGS)
+	@$(STAGE) tests cargo test --locked --workspace --tests --no-fail-fast -- --quiet --test-threads $$((2 * $(CPUS))) $(ARGS)
 	@echo "All tests passed."
 
 .PHONY: test-all

@@ -10,7 +10,12 @@ use serde_json::{Value, json};
 fn assistant_runs_a_program_only_with_a_token() {
     let ana = started("ana", "init", "lab");
     let token = ok(&ana, "mesh30k node token add assistant --spend 5");
-    let arguments = json!({ "program": "builtin:toolbox", "args": ["upper"], "stdin": "hello" });
+    let arguments = json!({
+        "program": "builtin:toolbox",
+        "args": ["upper"],
+        "stdin": "hello",
+        "request_id": "greeting",
+    });
     let params = json!({ "name": "run", "arguments": arguments });
     let call = json!({ "jsonrpc": "2.0", "id": 1, "method": "tools/call", "params": params });
     write(&ana, "call.json", call.to_string());
@@ -23,8 +28,15 @@ fn assistant_runs_a_program_only_with_a_token() {
     let refusal = ok(&ana, &post);
     assert!(refusal.starts_with("HTTP/1.1 401"), "{refusal}");
 
-    let answer = ok(&ana, &format!("{post} -H 'Authorization: Bearer {token}'"));
-    assert!(answer.contains("HELLO"), "{answer}");
+    // On a busy machine, the call may return before the result. Its repetition has the same task.
+    wait_until("the program has run", OUTCOME_TIMEOUT, || {
+        let answer = ok(&ana, &format!("{post} -H 'Authorization: Bearer {token}'"));
+        if answer.contains("HELLO") {
+            Ok(())
+        } else {
+            Err(answer)
+        }
+    });
 }
 
 #[test]

@@ -37,7 +37,12 @@ fn attached_programs_behave_like_local_ones() {
         .with("HARMLESS", "m30k_fan");
     let host = Host {
         shell,
-        owner: mesh.api(2).as_owner().unwrap(),
+        // A trial returns only when its program has ended.
+        owner: mesh
+            .api(2)
+            .with_new_timeout(OUTCOME_TIMEOUT)
+            .as_owner()
+            .unwrap(),
     };
     let remote = Shell::at(home.path(), &mesh, 1);
     thread::scope(|scope| {
