@@ -39,7 +39,7 @@ build: ## install missing build tools (asks first) and build the development bin
 	@.tools/setup.sh
 	@.tools/rocksdb-configure.sh
 	@.tools/dependency-cache.sh restore
-	@echo "Building mesh30k. On two cores at 2 GHz, the first build takes about 15 minutes."
+	@echo "Building mesh30k. On two cores at 2 GHz, the first build takes about 16 minutes."
 	@$(STAGE) build cargo build --locked --package mesh30k
 	@.tools/dependency-cache.sh save
 

@@ -112,7 +112,8 @@ STARTED=$(date +%s)
 FAILED_LOG="$cache/rocksdb-failed.log"
 CXX_COMMAND=$cxx
 export BUILD_DIR FLAGS UNITS STARTED FAILED_LOG CXX_COMMAND
-say "building $version ($sources sources in $UNITS units, $jobs at a time; this takes minutes, but only once): $target"
+say "building $version ($sources sources in $UNITS units, $jobs at a time): $target"
+say "this happens only once; on two cores at 2 GHz, it takes 6 minutes, or 10 with optimisation"
 find "$BUILD_DIR" -name '*.cc' -printf '%f\n' | sed 's/\.cc$//' | sort >"$BUILD_DIR/units"
 # Use a separate process group, so that one signal stops all compilers. They must not inherit the lock.
 set -m
