@@ -40,5 +40,6 @@ if uv_folder=$(.tools/uv.sh); then
     export PATH=$uv_folder:$PATH
 fi
 
-cargo nextest run --locked --workspace --lib --test '*' --profile soak --run-ignored only --color never \
+# These options also select targets with `test = false`. The extended folders need that, but the fuzz library cannot build as a test.
+cargo nextest run --locked --workspace --exclude mesh30k-fuzz --lib --test '*' --profile soak --run-ignored only --color never \
     "${options[@]}" 2>&1 | tee "$log"
