@@ -46,7 +46,7 @@ build: ## install missing build tools (asks first) and build the development bin
 .PHONY: install
 install: ## build an optimised binary and put it on the PATH (BINDIR=~/.cargo/bin)
 	@.tools/setup.sh
-	@echo "Building an optimised mesh30k. On two cores at 2 GHz, the first build takes about an hour."
+	@echo "Building an optimised mesh30k. On two cores at 2 GHz, the first build takes about 40 minutes."
 	@$(STAGE) 'optimised build' $(CARGO_STATIC) build --locked --package mesh30k --profile optimised
 	@PATH="$(USER_PATH)" .tools/install-binary.sh $(TARGET)/optimised/mesh30k "$(BINDIR)"
 
