@@ -57,6 +57,8 @@ pub enum NodeError {
     /// A multiaddress in the configuration is invalid.
     #[error("{field}: `{value}` is not a valid multiaddress (example: /ip4/0.0.0.0/tcp/7401)")]
     Address { field: &'static str, value: String },
+    #[error("invalid harness.link_delays")]
+    LinkDelays(#[from] mesh30k_p2p::LinkDelayError),
     /// The region in the configuration is invalid.
     #[error("invalid node.region")]
     Region(#[from] RegionError),
@@ -489,6 +491,7 @@ fn network_config(
     network
         .bootstrap
         .extend(addresses("branch.json", contacts)?);
+    network.link_delays = config.harness.link_delays.parse()?;
     network.is_relay = config.p2p.relay;
     if genesis.kind().is_membership_closed() {
         network.is_membership_closed = true;

@@ -206,7 +206,7 @@ pub(crate) fn swarm(
     counters: Arc<Live>,
 ) -> Result<Swarm<Behaviour>, SpawnError> {
     let (circuits, relayed) = relay::client::new(config.keypair.public().to_peer_id());
-    let transport = transport::build(config, circuits, counters)?;
+    let transport = transport::build(config, circuits, spawner, counters)?;
     let behaviour = Behaviour::new(config, ids, relayed, registry)?;
     let spawner = spawner.clone();
     let run = move |task| spawner.spawn("connection", TaskKind::Stream, task);

@@ -7,6 +7,7 @@ use libp2p::Multiaddr;
 use libp2p::identity::Keypair;
 
 use crate::error::SpawnError;
+use crate::link_delay::LinkDelays;
 use crate::remote::PeerClassifier;
 use crate::spawner::Spawner;
 use crate::topology::{NoTopology, Topology};
@@ -140,6 +141,8 @@ pub struct Config {
     pub seed: u64,
     /// The underlying transport.
     pub transport: TransportKind,
+    /// Emulated delays of TCP connections, for local testnets.
+    pub link_delays: LinkDelays,
     pub listen: Vec<Multiaddr>,
     /// Bootstrap addresses, with or without `/p2p/<peer>`. They are redialled until the plan leaves
     /// them.
@@ -178,6 +181,7 @@ impl Config {
             keypair,
             seed,
             transport: TransportKind::default(),
+            link_delays: LinkDelays::default(),
             listen: Vec::new(),
             bootstrap: Vec::new(),
             wanted_peers: 8,

@@ -129,6 +129,7 @@ mod identity;
 mod inbound_limits;
 mod known_hosts;
 mod lane;
+mod link_delay;
 mod logging;
 mod members_only;
 mod message_ids;
@@ -180,6 +181,7 @@ pub use lane::{
 };
 pub use libp2p::identity::Keypair;
 pub use libp2p::{Multiaddr, PeerId};
+pub use link_delay::{LinkDelayError, LinkDelays};
 pub use logging::peer_span;
 pub use rate_limit::{Permit, RateLimit, RateLimitError};
 pub use redial::MAX_TARGETS;

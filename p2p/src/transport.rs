@@ -6,6 +6,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures::future::Either;
 use libp2p::core::muxing::StreamMuxerBox;
 use libp2p::core::transport::{Boxed, MemoryTransport, TransportError};
 use libp2p::core::upgrade::Version;
@@ -13,6 +14,7 @@ use libp2p::identity::Keypair;
 use libp2p::swarm::NetworkBehaviour;
 use libp2p::{Multiaddr, PeerId, Swarm, Transport, noise, relay, tcp, yamux};
 use socket2::{Domain, SockRef, Socket, TcpKeepalive, Type};
+use tokio_util::compat::TokioAsyncReadCompatExt as _;
 
 use crate::address::{ip_of, port_of};
 use crate::config::{Config, TransportKind};
@@ -21,6 +23,7 @@ use crate::counters::Live;
 use crate::error::SpawnError;
 use crate::muxer::Muxer;
 use crate::resolver::Resolver;
+use crate::spawner::Spawner;
 
 /// Maximum streams per connection, in both directions, including those of libp2p's own protocols.
 pub(crate) const STREAMS_MAX: usize = 256;
@@ -39,6 +42,7 @@ pub(crate) type Carrier = Boxed<(PeerId, StreamMuxerBox)>;
 pub(crate) fn build(
     config: &Config,
     circuits: relay::client::Transport,
+    spawner: &Spawner,
     counters: Arc<Live>,
 ) -> Result<Carrier, SpawnError> {
     let keypair = &config.keypair;
@@ -54,7 +58,7 @@ pub(crate) fn build(
                 MemoryTransport::default().map(move |socket, _| CountedSocket { socket, counters });
             secured(keypair, timeout, streams_max, sockets)?
         }
-        TransportKind::Net => net(keypair, timeout, streams_max, counters)?,
+        TransportKind::Net => net(config, streams_max, spawner.clone(), counters)?,
     };
     Ok(secured(keypair, timeout, streams_max, circuits)?
         .or_transport(direct)
@@ -63,19 +67,33 @@ pub(crate) fn build(
 }
 
 fn net(
-    keypair: &Keypair,
-    timeout: Duration,
+    config: &Config,
     streams_max: usize,
+    spawner: Spawner,
     counters: Arc<Live>,
 ) -> Result<Carrier, SpawnError> {
-    let sockets = tcp::tokio::Transport::new(tcp::Config::default().nodelay(true)).map(move |socket, _| {
+    let delays = config.link_delays.clone();
+    let seed = config.seed;
+    let sockets = tcp::tokio::Transport::new(tcp::Config::default().nodelay(true));
+    let sockets = sockets.map(move |socket, endpoint| {
         if let Err(error) = enable_keepalive(&socket.0) {
             tracing::debug!(%error, "failed to enable TCP keepalive; relying on pings to detect a \
                 dead connection");
         }
+        let socket = match delays.of(&endpoint) {
+            Some(delay) => Either::Left(delay.apply(socket.0, &spawner, seed).compat()),
+            None => Either::Right(socket),
+        };
         CountedSocket { socket, counters }
     });
-    Ok(Resolver::new(secured(keypair, timeout, streams_max, sockets)?).boxed())
+
+    let carrier = secured(
+        &config.keypair,
+        config.timing.handshake,
+        streams_max,
+        sockets,
+    )?;
+    Ok(Resolver::new(carrier).boxed())
 }
 
 /// Enables TCP keepalive, which detects a dead network path (after a suspend or an address change)

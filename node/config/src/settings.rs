@@ -324,6 +324,8 @@ impl LedgerSettings {
 pub struct HarnessSettings {
     /// Whether to expose agents' ground-truth release times to a local test harness.
     pub enabled: bool,
+    /// Emulated round-trip times of the connections that this node dials.
+    pub link_delays: String,
 }
 
 /// Relative shares of the agent classes A to F.

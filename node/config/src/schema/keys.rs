@@ -546,6 +546,14 @@ pub(crate) const KEYS: &[Key] = &[
          node itself must never use these times.",
     ),
     key(
+        "harness.link_delays",
+        Kind::Text,
+        r#""""#,
+        "",
+        "Round-trip time to add to the connections that this node dials, in milliseconds: 140-160 \
+         for all of them, or 7431=93-99,7432=228-234 by remote port. Empty for none.",
+    ),
+    key(
         "log.level",
         Kind::Choice(&["error", "warn", "info", "debug", "trace"]),
         r#""info""#,
