@@ -1,6 +1,7 @@
 //! Builds the genesis of a local testnet: validators, user accounts, parameters and region tables.
 
 use anyhow::{Context as _, Result, anyhow};
+use mesh30k_config::founding;
 use mesh30k_ledger::features::faucet;
 use mesh30k_ledger::features::governance::{Constitution, ElectedRole};
 use mesh30k_ledger::features::topology::NodeRegistration;
@@ -42,6 +43,36 @@ const NODE_BALANCE: Uftns = Uftns::ftns(1_000);
 /// Opening balance of each pool. The carbon pool pays for climate awards, and the treasury for
 /// other awards, starter grants and the faucet.
 const POOL_BALANCE: Uftns = Uftns::ftns(10_000);
+
+/// The only parameters in which the demo may differ from `network launch`, with the reasons.
+pub const DIFFERENCES: [(&str, &[Parameter]); 4] = [
+    (
+        "Votes are short, and one user reaches the quorum",
+        &[
+            Parameter::VotingMs,
+            Parameter::TimelockMs,
+            Parameter::QuorumPpm,
+        ],
+    ),
+    (
+        "The Sybil defences are off, because all nodes join at once from one address",
+        &[
+            Parameter::SponsoredPerMinute,
+            Parameter::RegistrationTries,
+            Parameter::RegistrationsPerPrefix,
+            Parameter::RegistrationPrice,
+            Parameter::NewHostAgents,
+        ],
+    ),
+    (
+        "A sector fits all agents of a node",
+        &[Parameter::SectorCapacity],
+    ),
+    (
+        "Events start later, because many nodes share this machine",
+        &[Parameter::HoldMarginMs],
+    ),
+];
 
 /// A validator in the genesis.
 #[derive(Clone, Debug)]
@@ -177,6 +208,32 @@ fn parameters(size: Size) -> Parameters {
     ])
 }
 
+/// Returns the parameters of `network launch`, with the values of `local` for the [`DIFFERENCES`].
+pub(crate) fn launched_parameters(local: &Parameters) -> Parameters {
+    let mut launched = founding::test_parameters();
+    for parameter in DIFFERENCES.iter().flat_map(|(_, group)| *group) {
+        launched.set(*parameter, local.get(*parameter));
+    }
+    launched
+}
+
+/// Returns a sentence for each of the [`DIFFERENCES`] that `parameters` has.
+pub(crate) fn describe_differences(parameters: &Parameters) -> Vec<String> {
+    let launched = founding::test_parameters();
+    let mut sentences = Vec::new();
+    for (reason, group) in DIFFERENCES {
+        let names: Vec<&str> = group
+            .iter()
+            .filter(|parameter| parameters.get(**parameter) != launched.get(**parameter))
+            .map(|parameter| parameter.name())
+            .collect();
+        if !names.is_empty() {
+            sentences.push(format!("{reason} ({}).", names.join(", ")));
+        }
+    }
+    sentences
+}
+
 /// Parses a two-letter region code.
 ///
 /// # Errors
@@ -235,6 +292,21 @@ mod tests {
         let read: Genesis =
             serde_json::from_str(&serde_json::to_string(&genesis).unwrap()).unwrap();
         assert_eq!(read.hash(), genesis.hash());
+    }
+
+    #[test]
+    fn demo_names_exactly_the_parameters_that_differ_from_a_launched_network() {
+        let demo = launched_parameters(&example(900).parameters);
+        let description = describe_differences(&demo).concat();
+        let launched = founding::test_parameters();
+        for parameter in Parameter::ALL {
+            let differs = demo.get(*parameter) != launched.get(*parameter);
+            assert_eq!(
+                description.contains(parameter.name()),
+                differs,
+                "{parameter}"
+            );
+        }
     }
 
     #[test]

@@ -30,6 +30,7 @@ use mesh30k_runtime::clock::wall_ms;
 use serde::{Deserialize, Serialize};
 
 use crate::genesis::{self, Founder, Person};
+use crate::links::{Links, Place};
 use crate::ports::Ports;
 use crate::size::Size;
 
@@ -38,11 +39,6 @@ pub const OPERATOR: &str = "operator";
 /// Names and regions of the test users. They are also the guardians. Only Bob's region is on the
 /// access list.
 pub const USERS: [(&str, &str); 3] = [("alice", "DE"), ("bob", "BD"), ("carol", "DE")];
-/// Grid regions assigned to the nodes in round-robin order: large countries from all continents.
-const REGIONS: [&str; 20] = [
-    "US", "DE", "KE", "IN", "BR", "JP", "ZA", "FR", "GB", "AU", "SE", "MX", "NG", "PL", "CA", "ID",
-    "EG", "ES", "KR", "CL",
-];
 /// Number of bootstrap nodes.
 const BOOTSTRAP_NODES: usize = 4;
 /// Base seed for agents. Each node adds its number, so that every node hosts different agents.
@@ -107,6 +103,7 @@ pub struct Layout {
     pub nodes: Vec<NodeLayout>,
     /// The genesis of the testnet's ledger.
     pub genesis: Genesis,
+    links: Links,
     /// Exclusive lock on the directory.
     _lock: DirLock,
 }
@@ -119,6 +116,7 @@ struct LayoutFile {
     dir: PathBuf,
     size: Size,
     nodes: Vec<NodeLayout>,
+    links: Links,
 }
 
 impl Layout {
@@ -130,13 +128,15 @@ impl Layout {
         Self::create_with(dir, size, Ports::free)
     }
 
-    /// Like [`Self::create`], for interactive use: the first node gets the default API port if it
-    /// is free.
+    /// Like [`Self::create`], for the demo. The links have measured delays, and the first node
+    /// gets the default API port if it is free.
     ///
     /// # Errors
     /// Same as [`Self::create`].
     pub fn create_interactive(dir: &Path, size: Size) -> Result<Self> {
-        Self::create_with(dir, size, Ports::default_api)
+        let mut layout = Self::create_with(dir, size, Ports::default_api)?;
+        layout.emulate_launched(Links::Measured)?;
+        Ok(layout)
     }
 
     /// Loads an existing testnet from `dir`. Returns `None` if there is none.
@@ -168,6 +168,7 @@ impl Layout {
             dir: kept.dir,
             size: kept.size,
             nodes: kept.nodes,
+            links: kept.links,
             genesis,
             _lock: lock,
         }))
@@ -224,11 +225,20 @@ impl Layout {
             dir: dir.to_owned(),
             size,
             nodes,
+            links: Links::Loopback,
             genesis,
             _lock: lock,
         };
         layout.write()?;
         Ok(layout)
+    }
+
+    /// Gives the testnet these links, and the parameters of `network launch` except for
+    /// [`genesis::DIFFERENCES`]. Call it before starting any node.
+    pub fn emulate_launched(&mut self, links: Links) -> Result<()> {
+        self.links = links;
+        self.genesis.parameters = genesis::launched_parameters(&self.genesis.parameters);
+        self.write()
     }
 
     /// Resets these parameters to their public-network defaults. Call it before starting any node.
@@ -308,6 +318,7 @@ impl Layout {
             dir: self.dir.clone(),
             size: self.size,
             nodes: self.nodes.clone(),
+            links: self.links,
         };
         // Write this file last, because it marks the testnet as complete.
         write(&layout_file(&self.dir), &serde_json::to_vec_pretty(&kept)?)
@@ -356,6 +367,10 @@ impl Layout {
             ("resources.cores", Value::Integer(1)),
             ("resources.memory_mib", Value::Integer(4_096)),
             ("harness.enabled", Value::Bool(true)),
+            (
+                "harness.link_delays",
+                Value::Text(self.links.delays(node, &self.nodes)?),
+            ),
             ("log.format", Value::Text("human".to_owned())),
         ];
         let back_off = [
@@ -389,13 +404,7 @@ impl Draft {
         let opened = DataDir::open(&data_dir)?;
         let identity = NodeIdentity::load_or_create(&opened.keys())?;
         let transport = identity.transport()?.public();
-        let place = REGIONS
-            .iter()
-            .cycle()
-            .nth(number.saturating_sub(1) as usize)
-            .copied()
-            .unwrap_or("US");
-        let region = genesis::region(place)?;
+        let region = genesis::region(Place::of(number).country)?;
         let transport_key = transport
             .clone()
             .try_into_ed25519()

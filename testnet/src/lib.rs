@@ -24,6 +24,7 @@ pub mod demo;
 pub mod genesis;
 pub mod launcher;
 pub mod layout;
+pub mod links;
 pub mod ports;
 pub mod process;
 pub mod ready;

@@ -15,6 +15,7 @@ use crate::demo::vote::VotingTimes;
 use crate::demo::{
     DemoContext, cascades, closing, forming, freeze, grid_task, programs, stalls, task, vote,
 };
+use crate::genesis;
 use crate::launcher::Fleet;
 use crate::layout::Layout;
 use crate::ready::{self, Ready};
@@ -236,11 +237,19 @@ fn print_intro(console: &Console, layout: &Layout) {
     console.heading("Starting a local testnet");
     console.text(&format!(
         "{} nodes ({} of them validators) will host {} emulated agents on this machine. The \
-         processes, sockets, consensus and ledger are real. An emulated agent has no program: its \
-         node acts for it, with network delays that are replayed from real internet measurements.",
+         processes, sockets, consensus and ledger are real. The nodes stand for machines in \
+         different countries, and their links have the delays that were measured between AWS \
+         regions. An emulated agent has no program: its node acts for it, with network delays that \
+         are replayed from real internet measurements.",
         size.nodes,
         size.validators,
         grouped(u64::from(size.agents))
+    ));
+    console.note(&format!(
+        "The rules are those of `mesh30k network launch`, with these exceptions. {} The validators \
+         are seated from the start, every node has money, three users are guardians, and the \
+         treasury is smaller.",
+        genesis::describe_differences(&layout.genesis.parameters).join(" ")
     ));
     console.note(&format!("Directory: {}", layout.dir.display()));
 }

@@ -132,6 +132,12 @@ pub fn begin(
     Ok(NetworkDescription::of(genesis, Vec::new()))
 }
 
+/// Returns the parameters of a test network whose founder overrides none.
+pub fn test_parameters() -> Parameters {
+    let changes = TEST_PARAMETERS.map(|change| (change.parameter, change.value));
+    Parameters::defaults_with(PARAMETERS.into_iter().chain(changes))
+}
+
 /// Creates a test network. Its founder is the only validator, operator, oracle and reviewer.
 pub fn test_network(
     chain: ChainId,

@@ -26,7 +26,7 @@ pub struct Forming {
 
 /// Default description, used if no node provides one.
 const REPLAY: &str = "Agent delays are replayed from real internet measurements (Seattle, \
-    PlanetLab, WonderNetwork) and added to the real socket delays between nodes.";
+    PlanetLab, WonderNetwork) and added to the delays between nodes.";
 
 impl Forming {
     /// Returns the checks that failed.
