@@ -5,6 +5,7 @@ use std::sync::LazyLock;
 
 use mesh30k_api::members::{MemberList, MemberRow};
 use mesh30k_client::ApiClient;
+use mesh30k_testnet::links::DISTANT;
 use mesh30k_testnet::ports::Ports;
 use parking_lot::Mutex;
 use tempfile::TempDir;
@@ -42,6 +43,13 @@ impl Member {
             api_port,
             _home: home,
         }
+    }
+
+    /// Puts this machine 150 ms away from the other distant ones. Call it before the node starts.
+    #[must_use]
+    pub fn distant(mut self) -> Self {
+        self.shell = self.shell.with("MESH30K_HARNESS_LINK_DELAYS", DISTANT);
+        self
     }
 
     /// Creates the mesh and waits until it is ready.

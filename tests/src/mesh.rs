@@ -21,6 +21,7 @@ use mesh30k_runtime::clock::monotonic_us;
 use mesh30k_terminal::Console;
 use mesh30k_testnet::launcher::Fleet;
 use mesh30k_testnet::layout::{Layout, NodeLayout};
+use mesh30k_testnet::links::Links;
 use mesh30k_testnet::process::{NodeProcess, ResourceProfile};
 use mesh30k_testnet::ready;
 use mesh30k_testnet::size::Size;
@@ -60,6 +61,16 @@ impl TestMesh {
     /// Panics if the mesh does not form.
     pub fn start(nodes: usize, validators: usize, agents: u32) -> Self {
         Self::start_with(nodes, validators, agents, |_| {})
+    }
+
+    /// Like [`Self::start`], but the nodes are 150 ms apart and have the demo's rules.
+    ///
+    /// # Panics
+    /// Panics if the mesh does not form.
+    pub fn start_distant(nodes: usize, validators: usize, agents: u32) -> Self {
+        Self::start_with(nodes, validators, agents, |layout| {
+            layout.emulate_launched(Links::Distant).unwrap();
+        })
     }
 
     /// Like [`Self::start`], but `prepare` can edit the nodes' files before they start.
@@ -125,7 +136,7 @@ impl TestMesh {
         })
     }
 
-    /// Starts a validator, and an observer that has no money from the genesis.
+    /// Starts a validator, and a distant observer that has no money from the genesis.
     pub fn start_with_newcomer() -> Self {
         Self::start_with(2, 1, 20, |layout| {
             let newcomer = layout.nodes[1].account_key().unwrap().public();
@@ -133,7 +144,7 @@ impl TestMesh {
                 .genesis
                 .accounts
                 .retain(|account| !account.policy.contains(&newcomer));
-            layout.write().unwrap();
+            layout.emulate_launched(Links::Distant).unwrap();
         })
     }
 

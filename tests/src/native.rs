@@ -71,6 +71,16 @@ pub fn joined(founder: &Member, name: &'static str, flags: &str) -> Member {
     started(name, "join", &format!("{} {flags}", founder.invite("")))
 }
 
+/// Starts the members Ana and Ben, who are 150 ms apart.
+pub fn distant_pair() -> [Member; 2] {
+    let [mut ana, mut ben] = ["ana", "ben"].map(|name| machine(name).distant());
+    ana.start("init", "lab");
+    ana.wait_ready();
+    ben.start("join", &ana.invite(""));
+    ben.wait_ready();
+    [ana, ben]
+}
+
 /// Starts a shell script in the user's working directory. Its output files are named after `name`.
 pub fn start(user: &Member, name: &str, script: &str) -> Background {
     user.shell

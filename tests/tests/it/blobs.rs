@@ -36,7 +36,7 @@ fn fails(output: &CommandOutput, words: &str) {
 #[test]
 fn directory_reaches_another_node_only_once_it_is_public() {
     let home = tempfile::tempdir().unwrap();
-    let mesh = TestMesh::start(2, 1, 4);
+    let mesh = TestMesh::start_distant(2, 1, 4);
     let shell = Shell::of(home.path(), &mesh);
     let path = |name: &str| home.path().join(name);
     // This is larger than the API's limit for other request bodies.

@@ -1,11 +1,11 @@
 //! Which programs an event calls: names, minimums, cancellation and plans.
 
-use mesh30k_tests::native::{exits, ok, path, read, start, started, write};
+use mesh30k_tests::native::{distant_pair, exits, ok, path, read, start, write};
 use serde_json::Value;
 
 #[test]
 fn event_calls_only_selected_subscribers_and_only_once() {
-    let ana = started("ana", "init", "lab");
+    let [ana, ben] = distant_pair();
     ok(&ana, "mesh30k event ask state");
     exits(
         &ana,
@@ -19,7 +19,7 @@ fn event_calls_only_selected_subscribers_and_only_once() {
         "exec mesh30k agent attach camera --on-event -- sh -c 'od -An -tx1 >> {}'",
         log.display()
     );
-    let _camera = start(&ana, "camera", &attach);
+    let _camera = start(&ben, "camera", &attach);
     let _broken = start(
         &ana,
         "broken",
@@ -38,7 +38,7 @@ fn event_calls_only_selected_subscribers_and_only_once() {
 
     let sent = ok(
         &ana,
-        r"printf '\377\000' | mesh30k event broadcast - --to camera@ana --json",
+        r"printf '\377\000' | mesh30k event broadcast - --to camera@ben --json",
     );
     let report: Value = serde_json::from_str(&sent).unwrap();
     assert!(
@@ -46,7 +46,7 @@ fn event_calls_only_selected_subscribers_and_only_once() {
         "{report}"
     );
     assert!(
-        report["agents"][0]["name"] == "camera" && report["agents"][0]["member"] == "ana",
+        report["agents"][0]["name"] == "camera" && report["agents"][0]["member"] == "ben",
         "{report}"
     );
     assert_eq!(calls(), ["ff 00"]);

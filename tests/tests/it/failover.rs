@@ -18,7 +18,7 @@ const PAYMENTS_MAX: Duration = Duration::from_secs(60);
 
 #[test]
 fn acknowledged_payments_survive_leader_and_mesh_kill() {
-    let mut mesh = TestMesh::start(5, 4, 60);
+    let mut mesh = TestMesh::start_distant(5, 4, 60);
     let load = start_load(&mesh);
     fail_over(&mut mesh, &load);
 

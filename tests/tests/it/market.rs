@@ -7,6 +7,7 @@ use mesh30k_api::market::{ListingRow, ListingsQuery};
 use mesh30k_ledger::features::market::{Content, Impact, Item, ListingTerms};
 use mesh30k_ledger::operation::{Buy, Operation, Publish};
 use mesh30k_ledger::types::{Hash, Uftns};
+use mesh30k_testnet::links::Links;
 use mesh30k_tests::cli::{Shell, unwrapped};
 use mesh30k_tests::guide;
 use mesh30k_tests::mesh::TestMesh;
@@ -17,6 +18,7 @@ fn guide_works_and_only_buyers_receive_blobs() {
     // Node 1 is the only validator, so it has every transaction first. Node 3 is three times as
     // expensive as node 2.
     let mut mesh = TestMesh::start_with(3, 1, 6, |layout| {
+        layout.emulate_launched(Links::Distant).unwrap();
         let config = &layout.nodes[2].config;
         let text = fs::read_to_string(config)
             .unwrap()

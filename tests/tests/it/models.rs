@@ -60,7 +60,7 @@ fn last_request(server: &StandIn) -> String {
 
 #[test]
 fn every_endpoint_reaches_a_server_that_has_it() {
-    let mesh = TestMesh::start(2, 1, 4);
+    let mesh = TestMesh::start_distant(2, 1, 4);
     let home = tempfile::tempdir().unwrap();
     let shell = guide::shell(home.path(), &mesh);
     let basic = StandIn::start(&shell, "--model tiny");

@@ -7,8 +7,8 @@ use serde_json::{Value, json};
 
 #[test]
 fn step_runs_the_program_that_an_earlier_step_has_built() {
-    let mesh = TestMesh::start(1, 1, 6);
-    let user = Requester::at(&mesh, 1);
+    let mesh = TestMesh::start_distant(2, 1, 6);
+    let user = Requester::at(&mesh, 2);
     let source = r#"built = native.run(command="install", args=["upper.sh", "out/upper"],
             mount={"/upper.sh": file("upper.sh")}, output="files");
         words = native.run(command="tools/upper", mount={"/tools": built}, each=["a", "1", "b"], on_failure="skip");
@@ -33,7 +33,7 @@ fn step_runs_the_program_that_an_earlier_step_has_built() {
     user.ok("plan run --yes job/job.plan");
     assert_eq!(user.read("job/words.txt"), b"A\nB\n");
 
-    let owner = mesh.api(1).as_owner().unwrap();
+    let owner = mesh.api(2).as_owner().unwrap();
     let listed: Value = owner.get("/v1/tasks").unwrap();
     let made: Value = owner.post("/v1/logins", &json!({})).unwrap();
     let login = owner.with_token(made["token"].as_str().unwrap());

@@ -7,6 +7,7 @@ use mesh30k_ledger::operation::{Operation, Propose, Vote};
 use mesh30k_ledger::operators::Operators;
 use mesh30k_ledger::parameters::Parameter;
 use mesh30k_ledger::types::{Hash, ProposalId, Scope, SectorId};
+use mesh30k_testnet::links::Links;
 use mesh30k_tests::cli::MESH_FAILED;
 use mesh30k_tests::mesh::TestMesh;
 use mesh30k_tests::requester::Requester;
@@ -62,7 +63,7 @@ fn refused(user: &Requester, command: &str, words: &str) {
 fn votes_thaw_deny_and_replace_the_operator() {
     let mesh = TestMesh::start_with(2, 1, 20, |layout| {
         layout.genesis.parameters.set(Parameter::TimelockMs, 0);
-        layout.write().unwrap();
+        layout.emulate_launched(Links::Distant).unwrap();
     });
     let user = Requester::at(&mesh, 1);
     user.ok("freeze --scope sector:0 --reason stubborn");

@@ -30,7 +30,7 @@ struct Host {
 #[test]
 fn attached_programs_behave_like_local_ones() {
     let home = tempfile::tempdir().unwrap();
-    let mut mesh = TestMesh::start(2, 1, 4);
+    let mut mesh = TestMesh::start_distant(2, 1, 4);
     let token = format!("Bearer m30k_{}", "5a".repeat(24));
     let shell = Shell::at(home.path(), &mesh, 2)
         .with("OPENAI_API_KEY", &token)

@@ -17,7 +17,7 @@ fn own_ports() -> [String; 2] {
 
 #[test]
 fn interrupted_join_resumes_and_registers_once() {
-    let mesh = TestMesh::start(2, 1, 4);
+    let mesh = TestMesh::start_distant(2, 1, 4);
     let home = tempfile::tempdir().unwrap();
     let shell = Shell::new(home.path());
     let [listen, api] = own_ports();

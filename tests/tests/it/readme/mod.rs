@@ -88,7 +88,7 @@ fn start_node(name: &'static str, command: &str, tools: &Path) -> Member {
         .split_once(' ')
         .unwrap();
     let tools = tools.display();
-    let mut member = machine(name);
+    let mut member = machine(name).distant();
     member.shell = member.shell.with(
         "PATH",
         &format!("{tools}:{}", std::env::var("PATH").unwrap()),
