@@ -15,13 +15,13 @@ use libp2p::{
 use prometheus_client::registry::Registry;
 
 use crate::address::{ip_of, tcp_address};
+use crate::bulk::Bulk;
 use crate::config::Config;
-use crate::counters::Live;
 use crate::error::SpawnError;
 use crate::gossip::{self, Gossipsub};
 use crate::members_only::MembersOnly;
 use crate::message_ids::MessageIds;
-use crate::spawner::{Spawner, TaskKind};
+use crate::spawner::TaskKind;
 use crate::{inbound_limits, relays, streams, transport};
 
 /// Maximum connections per peer: the active one, plus a duplicate and a relayed connection that are
@@ -77,6 +77,7 @@ impl Behaviour {
         config: &Config,
         ids: MessageIds,
         relayed: relay::client::Behaviour,
+        streams: streams::Behaviour,
         registry: &mut Registry,
     ) -> Result<Self, SpawnError> {
         let local = config.keypair.public().to_peer_id();
@@ -111,7 +112,7 @@ impl Behaviour {
             ),
             lan_ipv4: lan_discovery(config, false).into(),
             lan_ipv6: lan_discovery(config, true).into(),
-            streams: streams::Behaviour::default(),
+            streams,
         })
     }
 }
@@ -201,14 +202,14 @@ pub(crate) fn kad_protocol(chain: &str) -> StreamProtocol {
 pub(crate) fn swarm(
     config: &Config,
     ids: MessageIds,
-    spawner: &Spawner,
+    streams: streams::Behaviour,
     registry: &mut Registry,
-    counters: Arc<Live>,
+    bulk: &Arc<Bulk>,
 ) -> Result<Swarm<Behaviour>, SpawnError> {
     let (circuits, relayed) = relay::client::new(config.keypair.public().to_peer_id());
-    let transport = transport::build(config, circuits, spawner, counters)?;
-    let behaviour = Behaviour::new(config, ids, relayed, registry)?;
-    let spawner = spawner.clone();
+    let transport = transport::build(config, circuits, Arc::clone(bulk))?;
+    let behaviour = Behaviour::new(config, ids, relayed, streams, registry)?;
+    let spawner = bulk.sockets.spawner.clone();
     let run = move |task| spawner.spawn("connection", TaskKind::Stream, task);
     let swarm_config = libp2p::swarm::Config::with_executor(run)
         .with_idle_connection_timeout(if config.is_membership_closed {

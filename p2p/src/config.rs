@@ -15,6 +15,10 @@ use crate::version::Version;
 
 /// Maximum length of a chain name, in bytes.
 pub const MAX_CHAIN_NAME_BYTES: usize = 64;
+/// Maximum streams per connection, in both directions, including those of libp2p's own protocols.
+pub(crate) const STREAMS_MAX: usize = 256;
+/// The same where membership is closed. Only there do connections carry tunnels.
+const STREAMS_WITH_TUNNELS_MAX: usize = 1_024;
 
 /// The underlying transport.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -66,6 +70,9 @@ pub struct Timing {
     /// ordinary node at either end. Such a connection closes after one to two intervals without
     /// lane traffic.
     pub idle_edge: Duration,
+    /// Time after which a bulk lane closes its unused stream. A bulk connection without streams
+    /// closes after one to two more such intervals.
+    pub idle_bulk: Duration,
     /// Interval between pings on a connection. On a public network, also the ping timeout.
     pub ping_interval: Duration,
     /// Timeout for a dial or a handshake.
@@ -100,6 +107,7 @@ impl Default for Timing {
         Self {
             idle_connection: Duration::from_secs(300),
             idle_edge: Duration::from_secs(10),
+            idle_bulk: Duration::from_secs(60),
             ping_interval: Duration::from_secs(60),
             handshake: Duration::from_secs(10),
             identify: Duration::from_secs(15),
@@ -208,6 +216,14 @@ impl Config {
             });
         }
         Ok(())
+    }
+
+    pub(crate) const fn streams_max(&self) -> usize {
+        if self.is_membership_closed {
+            STREAMS_WITH_TUNNELS_MAX
+        } else {
+            STREAMS_MAX
+        }
     }
 
     /// Returns the identify protocol version, which peers must match.

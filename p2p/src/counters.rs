@@ -130,6 +130,13 @@ counters! {
         /// Number of hole punching attempts that exceeded a rate limit or involved an unregistered
         /// peer.
         hole_punches_refused,
+        /// Number of bulk connections established.
+        bulk_opened,
+        /// Number of bulk connections that have ended.
+        bulk_closed,
+        /// Number of streams of bulk lanes that used the main connection, for lack of a bulk
+        /// connection.
+        bulk_fallbacks,
         /// Number of inbound connections that failed or were denied.
         inbound_failures,
         /// Number of gossip messages delivered to the application.

@@ -12,6 +12,7 @@ use libp2p::{Multiaddr, PeerId, Transport as _, tcp};
 use tokio::sync::Semaphore;
 
 use crate::address::{ip_of, is_relayed, port_of, tcp_address};
+use crate::config::STREAMS_MAX;
 use crate::directory::PeerInfo;
 use crate::{resolver, transport};
 
@@ -61,7 +62,7 @@ async fn shake_hands(address: Multiaddr) -> Option<PeerId> {
     let mut carrier = transport::secured(
         &Keypair::generate_ed25519(),
         DIAL_BACK_TIMEOUT,
-        transport::STREAMS_MAX,
+        STREAMS_MAX,
         sockets,
     )
     .ok()?;

@@ -21,6 +21,9 @@
 //! point-to-point and uses lanes, with one long-lived outbound stream per peer and lane. Order is
 //! preserved only within a stream, and messages are never resent automatically.
 //!
+//! The streams of a [`Lane::bulk`] use a second connection to the peer, so that files and tunnels
+//! do not delay other messages.
+//!
 //! # Denial-of-service protection
 //!
 //! - All queues and buffers are bounded. The limits are in [`Limits`] and the exported constants,
@@ -109,6 +112,7 @@ mod address;
 mod address_book;
 mod address_prefix;
 mod behaviour;
+mod bulk;
 mod clock;
 mod command;
 mod config;
@@ -142,6 +146,7 @@ mod relays;
 mod remote;
 mod resolver;
 mod shares;
+mod sockets;
 mod spawn;
 mod spawner;
 mod streams;

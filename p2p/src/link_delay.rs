@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use std::str::FromStr;
 use std::time::Duration;
 
-use libp2p::core::ConnectedPoint;
+use libp2p::Multiaddr;
 use mesh30k_backoff::SplitMix;
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _, DuplexStream};
 use tokio::sync::mpsc;
@@ -69,11 +69,8 @@ impl LinkDelays {
         Some(())
     }
 
-    /// Returns the delay that this node adds to a connection.
-    pub(crate) fn of(&self, endpoint: &ConnectedPoint) -> Option<LinkDelay> {
-        let ConnectedPoint::Dialer { address, .. } = endpoint else {
-            return None;
-        };
+    /// Returns the delay that this node adds to a connection that it has dialled.
+    pub(crate) fn of(&self, address: &Multiaddr) -> Option<LinkDelay> {
         self.by_port
             .get(&port_of(address)?)
             .copied()

@@ -15,23 +15,49 @@ use crate::config::Config;
 use crate::connection_plan::ConnectionPlan;
 use crate::remote::PeerClass;
 
-/// Maximum total number of circuits on a relay.
-const CIRCUITS_MAX: usize = 512;
-const CIRCUITS_OF_PEER_MAX: usize = 16;
-/// Maximum lifetime of a circuit. The byte limit below is enough for dozens of maximum-size tasks.
-const CIRCUIT_DURATION_MAX: Duration = Duration::from_secs(1_800);
-const CIRCUIT_BYTES_MAX: u64 = 64 << 20;
-/// Burst size of the per-peer token bucket for opening circuits. `CIRCUIT_EVERY` is its refill
-/// interval.
+/// Burst size of the per-peer token bucket for opening circuits on a public network.
+/// `CIRCUIT_EVERY` is its refill interval.
 const CIRCUITS_IN_BURST: NonZeroU32 = NonZeroU32::MIN.saturating_add(63);
 const CIRCUIT_EVERY: Duration = Duration::from_secs(1);
-/// Limits in a private mesh. They allow a circuit between every pair of members, for as long as
-/// both run.
-const PRIVATE_CIRCUITS_MAX: usize = 4_096;
-const PRIVATE_CIRCUITS_OF_PEER_MAX: usize = 128;
-const PRIVATE_CIRCUIT_DURATION_MAX: Duration = Duration::from_secs(365 * 86_400);
 /// Delay before retrying a refused or lost reservation.
 const RESERVE_AGAIN: Duration = Duration::from_secs(1);
+
+/// The limits of a relay. They apply to libp2p's circuits, and once more to bulk circuits.
+pub(crate) struct CircuitLimits {
+    pub(crate) of_all: usize,
+    pub(crate) of_peer: usize,
+    /// Maximum number of bulk circuits that one peer opens per minute.
+    pub(crate) per_minute: usize,
+    pub(crate) duration: Duration,
+    pub(crate) bytes: Option<u64>,
+}
+
+impl CircuitLimits {
+    /// The bytes are enough for dozens of maximum-size tasks.
+    const PUBLIC: Self = Self {
+        of_all: 512,
+        of_peer: 16,
+        per_minute: 60,
+        duration: Duration::from_secs(1_800),
+        bytes: Some(64 << 20),
+    };
+    /// Allows a circuit between every pair of members, for as long as both run.
+    const PRIVATE: Self = Self {
+        of_all: 4_096,
+        of_peer: 128,
+        per_minute: usize::MAX,
+        duration: Duration::from_secs(365 * 86_400),
+        bytes: None,
+    };
+
+    pub(crate) const fn of(config: &Config) -> Self {
+        if config.is_membership_closed {
+            Self::PRIVATE
+        } else {
+            Self::PUBLIC
+        }
+    }
+}
 
 /// Builds a relay server that serves only registered nodes. It is disabled unless this node is
 /// configured as a relay.
@@ -40,30 +66,24 @@ pub(crate) fn server(config: &Config) -> relay::Behaviour {
         let classifier = config.classifier.clone();
         Box::new(move |peer, _: &Multiaddr, _| classifier.of(&peer) >= PeerClass::Member)
     };
-    let limits = relay::Config {
+    let circuits = CircuitLimits::of(config);
+    let mut limits = relay::Config {
         // No limit is needed here. Each reservation needs a connection, and connections are already
         // limited per peer class.
         max_reservations: usize::MAX,
         reservation_rate_limiters: vec![members_only()],
-        max_circuits: CIRCUITS_MAX,
-        max_circuits_per_peer: CIRCUITS_OF_PEER_MAX,
-        max_circuit_duration: CIRCUIT_DURATION_MAX,
-        max_circuit_bytes: CIRCUIT_BYTES_MAX,
+        max_circuits: circuits.of_all,
+        max_circuits_per_peer: circuits.of_peer,
+        max_circuit_duration: circuits.duration,
+        // 0 means no limit.
+        max_circuit_bytes: circuits.bytes.unwrap_or(0),
         circuit_src_rate_limiters: vec![members_only()],
         ..relay::Config::default()
     };
-    let limits = if config.is_membership_closed {
-        relay::Config {
-            max_circuits: PRIVATE_CIRCUITS_MAX,
-            max_circuits_per_peer: PRIVATE_CIRCUITS_OF_PEER_MAX,
-            max_circuit_duration: PRIVATE_CIRCUIT_DURATION_MAX,
-            // 0 means no limit.
-            max_circuit_bytes: 0,
-            ..limits
-        }
-    } else {
-        limits.circuit_src_per_peer(CIRCUITS_IN_BURST, CIRCUIT_EVERY)
-    };
+    if !config.is_membership_closed {
+        limits = limits.circuit_src_per_peer(CIRCUITS_IN_BURST, CIRCUIT_EVERY);
+    }
+
     let mut relay = relay::Behaviour::new(config.keypair.public().to_peer_id(), limits);
     let is_enabled = config.is_relay || config.is_membership_closed;
     relay.set_status(Some(if is_enabled {

@@ -11,7 +11,6 @@ use std::task::{Context, Poll};
 use std::thread;
 use std::time::Duration;
 
-use futures::FutureExt as _;
 use futures::future::select_ok;
 use libp2p::core::muxing::StreamMuxerBox;
 use libp2p::core::transport::{DialOpts, ListenerId, TransportError, TransportEvent};
@@ -21,6 +20,7 @@ use parking_lot::Mutex;
 use tokio::sync::{Semaphore, oneshot};
 use tokio::time::{sleep, timeout};
 
+use crate::address::ip_of;
 use crate::address_book::split_peer;
 use crate::transport::Carrier;
 
@@ -74,6 +74,14 @@ pub(crate) async fn lookup(
         .collect())
 }
 
+/// Returns the IP address in `address`, or those of its host name.
+pub(crate) async fn ips_to_dial(address: &Multiaddr) -> io::Result<Vec<IpAddr>> {
+    match ip_of(address) {
+        Some(ip) => Ok(vec![ip]),
+        None => timeout(LOOKUP_TIMEOUT, lookup(address, &DIAL_LOOKUPS)).await?,
+    }
+}
+
 /// A transport that also dials host names.
 ///
 /// It wraps the handshake, because one name may lead to several nodes. The dial ends at the one
@@ -114,7 +122,7 @@ impl Transport for Resolver {
         }
         let carrier = Arc::clone(&self.0);
         Ok(Box::pin(async move {
-            let ips = timeout(LOOKUP_TIMEOUT, lookup(&address, &DIAL_LOOKUPS)).await??;
+            let ips = ips_to_dial(&address).await?;
             dial_any(&carrier, &address, ips, options).await
         }))
     }
@@ -136,14 +144,12 @@ async fn dial_any(
     options: DialOpts,
 ) -> io::Result<(PeerId, StreamMuxerBox)> {
     let (_, wanted) = split_peer(address.clone());
-    let mut dials = Vec::new();
-    for (turn, ip) in (0..).zip(ips) {
+    race(ips, |ip| {
         let resolved: Multiaddr = [Protocol::from(ip)]
             .into_iter()
             .chain(address.iter().skip(1))
             .collect();
-        let dial = async move {
-            sleep(DIAL_STAGGER * turn).await;
+        async move {
             let connecting = carrier
                 .lock()
                 .dial(resolved, options)
@@ -155,14 +161,29 @@ async fn dial_any(
                 )));
             }
             Ok((peer, muxer))
-        };
-        dials.push(dial.boxed());
+        }
+    })
+    .await
+}
+
+/// Starts a dial to each of `ips` in turn, and returns the first that succeeds.
+pub(crate) async fn race<T, E, F>(ips: Vec<IpAddr>, dial: impl Fn(IpAddr) -> F) -> Result<T, E>
+where
+    E: From<io::Error>,
+    F: Future<Output = Result<T, E>>,
+{
+    if ips.is_empty() {
+        let reason = "the name has no address of the wanted family";
+        return Err(io::Error::new(io::ErrorKind::NotFound, reason).into());
     }
-    if dials.is_empty() {
-        return Err(io::Error::new(
-            io::ErrorKind::NotFound,
-            "the name has no address of the wanted family",
-        ));
+
+    let mut dials = Vec::new();
+    for (turn, ip) in (0..).zip(ips) {
+        let dialling = dial(ip);
+        dials.push(Box::pin(async move {
+            sleep(DIAL_STAGGER * turn).await;
+            dialling.await
+        }));
     }
     select_ok(dials).await.map(|(connection, _)| connection)
 }
@@ -188,7 +209,7 @@ mod tests {
         secured(
             keypair,
             Duration::from_secs(30),
-            crate::transport::STREAMS_MAX,
+            crate::config::STREAMS_MAX,
             tcp::tokio::Transport::new(tcp::Config::default()),
         )
         .unwrap()

@@ -9,6 +9,7 @@ use tokio::sync::{mpsc, watch};
 use tokio_util::sync::CancellationToken;
 
 use crate::behaviour;
+use crate::bulk::Bulk;
 use crate::command::COMMAND_QUEUE;
 use crate::config::Config;
 use crate::connection_plan::ConnectionPlan;
@@ -22,8 +23,9 @@ use crate::lane::buffer_budget::BufferBudget;
 use crate::lane::hub::Hub;
 use crate::message_ids::MessageIds;
 use crate::metrics::CounterCollector;
+use crate::sockets::Sockets;
 use crate::spawner::{Spawner, TaskKind};
-use crate::streams::Streams;
+use crate::streams::{self, Streams};
 use crate::task::{Task, Wiring};
 use crate::task_members::MemberAddresses;
 use crate::transport;
@@ -48,13 +50,18 @@ pub fn spawn(mut config: Config) -> Result<(Control, Events), SpawnError> {
         .unwrap_or_else(|| Spawner::on(runtime));
     let counters = Arc::new(Live::default());
     let message_ids = MessageIds::new(&config);
-    let mut swarm = behaviour::swarm(
-        &config,
-        message_ids.clone(),
-        &spawner,
-        &mut registry,
-        Arc::clone(&counters),
-    )?;
+
+    let shutdown = CancellationToken::new();
+    let stop_on_error = shutdown.clone().drop_guard();
+    let sockets = Sockets {
+        delays: config.link_delays.clone(),
+        seed: config.seed,
+        spawner: spawner.clone(),
+        counters: Arc::clone(&counters),
+    };
+    let streams = streams::Behaviour::default();
+    let bulk = Bulk::start(&config, sockets, streams.direct_control(), shutdown)?;
+    let mut swarm = behaviour::swarm(&config, message_ids.clone(), streams, &mut registry, &bulk)?;
     for address in &config.listen {
         transport::listen(&mut swarm, address.clone()).map_err(|source| SpawnError::Listen {
             address: address.clone(),
@@ -68,7 +75,7 @@ pub fn spawn(mut config: Config) -> Result<(Control, Events), SpawnError> {
     let (members, member_updates) = watch::channel(MemberAddresses::new());
     let (plan, plan_updates) = watch::channel(ConnectionPlan::default());
     let ended = CancellationToken::new();
-    let streams = Streams::new(&swarm.behaviour().streams);
+    let streams = Streams::new(&swarm.behaviour().streams, bulk);
     let punch_offers = streams
         .accept(dcutr::PROTOCOL)
         .map_err(|taken| SpawnError::Transport(taken.into()))?;
@@ -79,7 +86,7 @@ pub fn spawn(mut config: Config) -> Result<(Control, Events), SpawnError> {
         counters,
         commands: commands_in,
         reports: reports_in,
-        shutdown: CancellationToken::new(),
+        shutdown: stop_on_error.disarm(),
         local: *swarm.local_peer_id(),
         seed: config.seed,
         stall_timeout: config.timing.stall_timeout,

@@ -1,4 +1,4 @@
-//! Stream routing between a peer's direct and relayed connections.
+//! Stream routing between a peer's direct, relayed and bulk connections.
 //!
 //! `libp2p_stream` opens a stream on a random connection to the peer, and does not say on which one
 //! a stream arrived. This module runs one instance for direct connections and one for relayed ones.
@@ -8,10 +8,12 @@
 use std::collections::{BTreeSet, HashSet};
 use std::io;
 use std::pin::Pin;
+use std::sync::Arc;
 use std::task::{Context, Poll};
 
 use futures::{AsyncRead, AsyncWrite, StreamExt as _};
 use libp2p::core::Endpoint;
+use libp2p::core::muxing::SubstreamBox;
 use libp2p::core::transport::PortUse;
 use libp2p::swarm::{
     ConnectionDenied, ConnectionId, FromSwarm, NetworkBehaviour, THandler, THandlerInEvent,
@@ -19,10 +21,12 @@ use libp2p::swarm::{
 };
 use libp2p::{Multiaddr, PeerId, Stream, StreamProtocol};
 use libp2p_stream::{AlreadyRegistered, Control, IncomingStreams, OpenStreamError};
-use tokio::sync::watch;
+use tokio::sync::{mpsc, watch};
 
 use crate::activity::{Activity, InFlight};
 use crate::address::is_relayed;
+use crate::bulk::{Bulk, BulkStream};
+use crate::lane::Lane;
 
 /// The network behaviour behind [`Streams`].
 #[derive(Default)]
@@ -32,6 +36,10 @@ pub(crate) struct Behaviour {
 }
 
 impl Behaviour {
+    pub(crate) fn direct_control(&self) -> Control {
+        self.direct.new_control()
+    }
+
     fn of(&mut self, is_relayed: bool) -> &mut libp2p_stream::Behaviour {
         if is_relayed {
             &mut self.relayed
@@ -97,6 +105,7 @@ impl NetworkBehaviour for Behaviour {
 pub(crate) struct Streams {
     direct: Control,
     relayed: Control,
+    pub(crate) bulk: Arc<Bulk>,
     /// The peers that are connected only through a relay.
     relayed_peers: watch::Sender<BTreeSet<PeerId>>,
     /// The streams on relayed connections.
@@ -104,12 +113,13 @@ pub(crate) struct Streams {
 }
 
 impl Streams {
-    pub(crate) fn new(behaviour: &Behaviour) -> Self {
+    pub(crate) fn new(behaviour: &Behaviour, bulk: Arc<Bulk>) -> Self {
         Self {
-            direct: behaviour.direct.new_control(),
+            direct: behaviour.direct_control(),
             relayed: behaviour.relayed.new_control(),
             relayed_peers: watch::Sender::default(),
-            on_circuits: Activity::default(),
+            on_circuits: bulk.on_circuits.clone(),
+            bulk,
         }
     }
 
@@ -126,13 +136,22 @@ impl Streams {
 
     /// Waits until the peer's path no longer matches `was_relayed`. A disconnected peer counts as
     /// not relayed.
-    pub(crate) async fn path_changed(&self, peer: PeerId, was_relayed: bool) {
+    async fn path_changed(&self, peer: PeerId, was_relayed: bool) {
         // This cannot fail, because `self` holds the sender.
         let _ = self
             .relayed_peers
             .subscribe()
             .wait_for(|peers| peers.contains(&peer) != was_relayed)
             .await;
+    }
+
+    /// Waits until a lane whose stream took `route` should move to a new stream.
+    pub(crate) async fn route_outdated(&self, peer: PeerId, lane: Lane, route: Route) {
+        tokio::select! {
+            () = self.path_changed(peer, true), if route.is_relayed => {}
+            () = self.bulk.connected(peer, route.is_relayed), if lane.is_bulk() && !route.is_bulk => {}
+            else => std::future::pending().await,
+        }
     }
 
     /// Returns whether a peer has a stream on a relayed connection.
@@ -143,6 +162,25 @@ impl Streams {
     /// Returns the peers that have had a stream on a relayed connection since the previous call.
     pub(crate) fn take_circuit_users(&self) -> HashSet<PeerId> {
         self.on_circuits.take()
+    }
+
+    /// Like [`Self::open`], but a bulk lane gets a bulk connection if possible.
+    pub(crate) async fn open_lane(
+        &self,
+        peer: PeerId,
+        lane: Lane,
+    ) -> Result<PeerStream, OpenStreamError> {
+        if lane.is_bulk() {
+            let is_relayed = self.relayed_peers.borrow().contains(&peer);
+            match self.bulk.connection(peer, is_relayed).await {
+                Ok(connection) => return Ok(connection.open(lane.protocol()).await?.into()),
+                Err(error) => {
+                    tracing::debug!(%peer, %lane, %error, "no bulk connection; using the main connection");
+                    self.bulk.sockets.counters.node.bulk_fallbacks.one();
+                }
+            }
+        }
+        self.open(peer, lane.protocol()).await
     }
 
     /// Opens a stream on the best path. Fails if the path changes first, because the connection may
@@ -165,16 +203,17 @@ impl Streams {
         };
         tokio::select! {
             biased;
-            opened = control.open_stream(peer, protocol) => Ok(PeerStream { stream: opened?, circuit_use }),
+            opened = control.open_stream(peer, protocol) => Ok(PeerStream::on_main(opened?, circuit_use)),
             () = self.path_changed(peer, is_relayed) => Err(io::Error::from(io::ErrorKind::Interrupted).into()),
         }
     }
 
-    /// Starts accepting a protocol on both paths.
+    /// Starts accepting a protocol on all connections.
     pub(crate) fn accept(&self, protocol: StreamProtocol) -> Result<Incoming, AlreadyRegistered> {
         Ok(Incoming {
             direct: self.direct.clone().accept(protocol.clone())?,
-            relayed: self.relayed.clone().accept(protocol)?,
+            relayed: self.relayed.clone().accept(protocol.clone())?,
+            bulk: self.bulk.accept(&protocol),
             on_circuits: self.on_circuits.clone(),
         })
     }
@@ -184,6 +223,7 @@ impl Streams {
 pub(crate) struct Incoming {
     direct: IncomingStreams,
     relayed: IncomingStreams,
+    bulk: mpsc::Receiver<(PeerId, BulkStream)>,
     on_circuits: Activity,
 }
 
@@ -193,6 +233,7 @@ impl Incoming {
         let (next, is_relayed) = tokio::select! {
             next = self.direct.next() => (next, false),
             next = self.relayed.next() => (next, true),
+            Some((peer, stream)) = self.bulk.recv() => return Some((peer, stream.into())),
         };
         let (peer, stream) = next?;
         let circuit_use = if is_relayed {
@@ -200,26 +241,48 @@ impl Incoming {
         } else {
             None
         };
-        Some((
-            peer,
-            PeerStream {
-                stream,
-                circuit_use,
-            },
-        ))
+        Some((peer, PeerStream::on_main(stream, circuit_use)))
     }
 }
 
-/// A stream to a peer. If it goes through a relay, it keeps that circuit open.
+/// The kind of connection that carries a stream.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Route {
+    is_relayed: bool,
+    pub(crate) is_bulk: bool,
+}
+
+/// A stream to a peer. It keeps its circuit or its bulk connection open.
 #[derive(Debug)]
 pub struct PeerStream {
-    stream: Stream,
-    circuit_use: Option<InFlight>,
+    stream: SubstreamBox,
+    pub(crate) route: Route,
+    _in_use: Option<InFlight>,
 }
 
 impl PeerStream {
-    pub(crate) fn is_relayed(&self) -> bool {
-        self.circuit_use.is_some()
+    fn on_main(stream: Stream, circuit_use: Option<InFlight>) -> Self {
+        Self {
+            stream: SubstreamBox::new(stream),
+            route: Route {
+                is_relayed: circuit_use.is_some(),
+                is_bulk: false,
+            },
+            _in_use: circuit_use,
+        }
+    }
+}
+
+impl From<BulkStream> for PeerStream {
+    fn from(stream: BulkStream) -> Self {
+        Self {
+            stream: stream.io,
+            route: Route {
+                is_relayed: stream.is_relayed,
+                is_bulk: true,
+            },
+            _in_use: Some(stream.in_use),
+        }
     }
 }
 

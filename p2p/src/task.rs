@@ -20,6 +20,7 @@ use tokio_util::sync::{CancellationToken, DropGuard};
 use crate::address::ip_of;
 use crate::address_book::AddressBook;
 use crate::behaviour::{Behaviour, BehaviourEvent, Services, ServicesEvent};
+use crate::bulk;
 use crate::clock::{self, Instant};
 use crate::command::{Command, Report, Violation};
 use crate::config::{Config, Timing};
@@ -522,6 +523,12 @@ impl Task {
     }
 
     fn on_event(&mut self, event: SwarmEvent<BehaviourEvent>) {
+        if let SwarmEvent::IncomingConnectionError { error, .. } = &event
+            && bulk::was_diverted(error)
+        {
+            return;
+        }
+
         self.metrics.record(&event);
         match event {
             SwarmEvent::Behaviour(BehaviourEvent::Services(event)) => {

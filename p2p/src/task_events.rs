@@ -8,6 +8,7 @@ use libp2p::{Multiaddr, PeerId, identify, relay};
 use crate::address::{is_credible, is_relayed, through_any_relay};
 use crate::address_book::split_peer;
 use crate::behaviour::{BehaviourEvent, ServicesEvent};
+use crate::bulk::Origin;
 use crate::clock;
 use crate::directory::Direction;
 use crate::events::{EVENT_RESERVE, Event, Refusal};
@@ -141,6 +142,16 @@ impl Task {
         if direction == Direction::Outbound && purpose.hole_punch.is_none() {
             self.book.add(peer, address.clone());
         }
+
+        let origin = match (self.planned.circuits.get(&id), direction) {
+            (Some(relay), _) => Origin::Relayed(*relay),
+            (None, Direction::Inbound) => Origin::Accepted,
+            (None, Direction::Outbound) if purpose.hole_punch.is_some() => Origin::Punched,
+            (None, Direction::Outbound) => Origin::Dialled,
+        };
+        let bulk = &self.hub.streams.bulk;
+        bulk.main_established(peer, id, address.clone(), origin);
+
         let connection = Connection {
             id,
             direction,
@@ -157,6 +168,7 @@ impl Task {
         {
             tracing::debug!("closing connection: it duplicates another");
             self.count().duplicates_closed.one();
+            bulk.main_closed(peer, duplicate);
             self.swarm.close_connection(duplicate);
         }
         if self.table.direct_address(&peer).is_some() {
@@ -176,6 +188,7 @@ impl Task {
 
     fn on_closed(&mut self, peer: PeerId, id: ConnectionId) {
         let closed = self.table.closed(&peer, id);
+        self.hub.streams.bulk.main_closed(peer, id);
         self.hole_punches.connection_closed(id);
         let was_idle = self
             .planned

@@ -39,7 +39,7 @@ pub(crate) struct Planned {
     /// number.
     backbone_topics: BTreeMap<PeerId, BTreeSet<TopicHash>>,
     /// The relay of each relayed connection.
-    circuits: BTreeMap<ConnectionId, PeerId>,
+    pub(crate) circuits: BTreeMap<ConnectionId, PeerId>,
     /// The peers whose connections are being closed because they are idle.
     closing: BTreeSet<PeerId>,
     pub(crate) next_sweep: Instant,
@@ -118,6 +118,7 @@ impl Task {
             }
         }
         let is_relay = plan.is_relay || self.planned.is_always_relay;
+        self.hub.streams.bulk.relay.set_enabled(is_relay);
         self.services().relay.set_status(Some(if is_relay {
             relay::Status::Enable
         } else {

@@ -6,34 +6,22 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures::future::Either;
+use libp2p::core::ConnectedPoint;
 use libp2p::core::muxing::StreamMuxerBox;
 use libp2p::core::transport::{Boxed, MemoryTransport, TransportError};
 use libp2p::core::upgrade::Version;
 use libp2p::identity::Keypair;
 use libp2p::swarm::NetworkBehaviour;
 use libp2p::{Multiaddr, PeerId, Swarm, Transport, noise, relay, tcp, yamux};
-use socket2::{Domain, SockRef, Socket, TcpKeepalive, Type};
-use tokio_util::compat::TokioAsyncReadCompatExt as _;
+use socket2::{Domain, Socket, Type};
 
 use crate::address::{ip_of, port_of};
+use crate::bulk::{Bulk, NotMain};
 use crate::config::{Config, TransportKind};
 use crate::counted_socket::CountedSocket;
-use crate::counters::Live;
 use crate::error::SpawnError;
 use crate::muxer::Muxer;
 use crate::resolver::Resolver;
-use crate::spawner::Spawner;
-
-/// Maximum streams per connection, in both directions, including those of libp2p's own protocols.
-pub(crate) const STREAMS_MAX: usize = 256;
-/// The same where membership is closed. Only there do connections carry tunnels.
-const STREAMS_WITH_TUNNELS_MAX: usize = 1_024;
-/// Idle time before the first TCP keepalive probe. With the probe settings below, a dead connection
-/// is detected after seven seconds.
-const PROBE_AFTER: Duration = Duration::from_secs(4);
-const PROBE_EVERY: Duration = Duration::from_secs(1);
-const PROBES: u32 = 3;
 
 pub(crate) type Carrier = Boxed<(PeerId, StreamMuxerBox)>;
 
@@ -42,23 +30,19 @@ pub(crate) type Carrier = Boxed<(PeerId, StreamMuxerBox)>;
 pub(crate) fn build(
     config: &Config,
     circuits: relay::client::Transport,
-    spawner: &Spawner,
-    counters: Arc<Live>,
+    bulk: Arc<Bulk>,
 ) -> Result<Carrier, SpawnError> {
     let keypair = &config.keypair;
     let timeout = config.timing.handshake;
-    let streams_max = if config.is_membership_closed {
-        STREAMS_WITH_TUNNELS_MAX
-    } else {
-        STREAMS_MAX
-    };
+    let streams_max = config.streams_max();
     let direct = match config.transport {
         TransportKind::Memory => {
+            let counters = Arc::clone(&bulk.sockets.counters);
             let sockets =
                 MemoryTransport::default().map(move |socket, _| CountedSocket { socket, counters });
             secured(keypair, timeout, streams_max, sockets)?
         }
-        TransportKind::Net => net(config, streams_max, spawner.clone(), counters)?,
+        TransportKind::Net => net(config, bulk)?,
     };
     Ok(secured(keypair, timeout, streams_max, circuits)?
         .or_transport(direct)
@@ -66,54 +50,24 @@ pub(crate) fn build(
         .boxed())
 }
 
-fn net(
-    config: &Config,
-    streams_max: usize,
-    spawner: Spawner,
-    counters: Arc<Live>,
-) -> Result<Carrier, SpawnError> {
-    let delays = config.link_delays.clone();
-    let seed = config.seed;
-    let sockets = tcp::tokio::Transport::new(tcp::Config::default().nodelay(true));
-    let sockets = sockets.map(move |socket, endpoint| {
-        if let Err(error) = enable_keepalive(&socket.0) {
-            tracing::debug!(%error, "failed to enable TCP keepalive; relying on pings to detect a \
-                dead connection");
-        }
-        let socket = match delays.of(&endpoint) {
-            Some(delay) => Either::Left(delay.apply(socket.0, &spawner, seed).compat()),
-            None => Either::Right(socket),
-        };
-        CountedSocket { socket, counters }
+fn net(config: &Config, bulk: Arc<Bulk>) -> Result<Carrier, SpawnError> {
+    let sockets = tcp::tokio::Transport::default().and_then(move |socket, endpoint| async move {
+        Ok::<_, NotMain>(match endpoint {
+            ConnectedPoint::Dialer { address, .. } => bulk.sockets.main(socket.0, Some(&address)),
+            ConnectedPoint::Listener { .. } => {
+                let socket = bulk.divert(socket.0).await?;
+                bulk.sockets.main(socket, None)
+            }
+        })
     });
 
     let carrier = secured(
         &config.keypair,
         config.timing.handshake,
-        streams_max,
+        config.streams_max(),
         sockets,
     )?;
     Ok(Resolver::new(carrier).boxed())
-}
-
-/// Enables TCP keepalive, which detects a dead network path (after a suspend or an address change)
-/// and keeps NAT mappings alive.
-///
-/// Keepalive is used instead of frequent libp2p pings, which would time out when the peer's process
-/// is busy. Keepalive probes are answered by the peer's kernel as long as its buffers have space.
-fn enable_keepalive(socket: &tokio::net::TcpStream) -> io::Result<()> {
-    if socket.peer_addr()?.ip().is_loopback() {
-        return Ok(());
-    }
-    let socket = SockRef::from(socket);
-    #[cfg(target_os = "linux")]
-    socket.set_tcp_user_timeout(Some(PROBE_AFTER + PROBE_EVERY * PROBES))?;
-    socket.set_tcp_keepalive(
-        &TcpKeepalive::new()
-            .with_time(PROBE_AFTER)
-            .with_interval(PROBE_EVERY)
-            .with_retries(PROBES),
-    )
 }
 
 pub(crate) fn secured<T>(

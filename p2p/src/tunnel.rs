@@ -88,17 +88,16 @@ impl Control {
             return Err(RequestError::Unreachable { peer });
         }
         let streams = &self.0.hub.streams;
-        let mut stream =
-            streams
-                .open(peer, lane.protocol())
-                .await
-                .map_err(|error| match error {
-                    OpenStreamError::UnsupportedProtocol(_) => RequestError::NotServed {
-                        peer,
-                        lane: lane.name(),
-                    },
-                    _ => RequestError::Lost,
-                })?;
+        let mut stream = streams
+            .open_lane(peer, lane)
+            .await
+            .map_err(|error| match error {
+                OpenStreamError::UnsupportedProtocol(_) => RequestError::NotServed {
+                    peer,
+                    lane: lane.name(),
+                },
+                _ => RequestError::Lost,
+            })?;
         let version = read_announcement(&mut stream)
             .await
             .ok_or(RequestError::Lost)?;

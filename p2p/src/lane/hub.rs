@@ -14,7 +14,7 @@ use tracing::Instrument as _;
 
 use super::outbound::Worker;
 use super::queue::{Outgoing, QueueReceiver, QueueSender, queue};
-use super::{Lane, inbound};
+use super::{Lane, Traffic, inbound};
 use crate::activity::Activity;
 use crate::command::{Command, Report, Violation};
 use crate::counters::Live;
@@ -56,7 +56,7 @@ pub(crate) struct Hub {
     pub(crate) activity: Activity,
     pub(crate) rate_limits: RateLimits,
     pub(crate) buffers: BufferBudget,
-    pub(crate) workers: Mutex<HashMap<(PeerId, &'static str), QueueSender>>,
+    pub(crate) workers: Mutex<HashMap<(PeerId, &'static str, Traffic), QueueSender>>,
 }
 
 impl Hub {
@@ -159,7 +159,7 @@ impl Hub {
         if self.directory.is_closed() {
             return Err(Refused::Closed);
         }
-        let key = (peer, lane.name());
+        let key = (peer, lane.name(), lane.traffic);
         if workers.get(&key).is_none_or(QueueSender::is_closed) {
             if workers.len() >= MAX_WORKERS {
                 return Err(Refused::Full);
@@ -184,7 +184,7 @@ impl Hub {
         if !receiver.is_empty() {
             return false;
         }
-        workers.remove(&(peer, lane.name()));
+        workers.remove(&(peer, lane.name(), lane.traffic));
         true
     }
 

@@ -31,11 +31,14 @@ use crate::logging::{bounded, peer_span};
 use crate::rate_limit::{Permit, RateLimit, RateLimitError};
 use crate::remote::{PeerClass, Remote};
 use crate::spawner::TaskKind;
-use crate::streams::{Incoming, PeerStream};
+use crate::streams::{Incoming, PeerStream, Route};
 
-/// Maximum number of open streams per (peer, lane). Only one is needed. The extra slots allow for
-/// dead streams that have not been detected yet.
+/// Maximum number of open streams per (peer, lane) on main connections, and again on bulk
+/// connections. The extra slots allow for dead streams that have not been detected yet.
 const MAX_STREAMS_PER_PEER: usize = 4;
+/// Maximum number of unanswered requests that are read from one stream of a bulk lane. The others
+/// wait in the stream, so that a long pipeline does not fill the buffers with its responses.
+const BULK_IN_FLIGHT_MAX: usize = 8;
 /// Timeout for the peer of a new inbound stream to complete the identify protocol.
 const VERIFY_TIMEOUT: Duration = Duration::from_secs(5);
 /// Number of loop iterations after which the task yields.
@@ -245,8 +248,19 @@ impl Drop for Reply {
 /// State shared by all streams of one peer.
 #[derive(Default)]
 struct OfPeer {
-    streams: usize,
+    main_streams: usize,
+    bulk_streams: usize,
     in_inbox: Arc<AtomicUsize>,
+}
+
+impl OfPeer {
+    const fn streams(&mut self, route: Route) -> &mut usize {
+        if route.is_bulk {
+            &mut self.bulk_streams
+        } else {
+            &mut self.main_streams
+        }
+    }
 }
 
 /// Maps each peer to the shared state of its open streams.
@@ -255,21 +269,24 @@ type Open = Arc<Mutex<HashMap<PeerId, OfPeer>>>;
 /// A guard that counts one open stream towards its peer's limit until it is dropped.
 struct Slot {
     open: Open,
+    route: Route,
     peer: PeerId,
     /// Number of the peer's frames in the inbox.
     in_inbox: Arc<AtomicUsize>,
 }
 
 impl Slot {
-    fn take(open: &Open, peer: PeerId) -> Option<Self> {
+    fn take(open: &Open, peer: PeerId, route: Route) -> Option<Self> {
         let mut peers = open.lock();
         let of_peer = peers.entry(peer).or_default();
-        if of_peer.streams >= MAX_STREAMS_PER_PEER {
+        let streams = of_peer.streams(route);
+        if *streams >= MAX_STREAMS_PER_PEER {
             return None;
         }
-        of_peer.streams = of_peer.streams.saturating_add(1);
+        *streams = streams.saturating_add(1);
         Some(Self {
             open: Arc::clone(open),
+            route,
             peer,
             in_inbox: Arc::clone(&of_peer.in_inbox),
         })
@@ -280,8 +297,9 @@ impl Drop for Slot {
     fn drop(&mut self) {
         let mut peers = self.open.lock();
         if let Some(of_peer) = peers.get_mut(&self.peer) {
-            of_peer.streams = of_peer.streams.saturating_sub(1);
-            if of_peer.streams == 0 {
+            let streams = of_peer.streams(self.route);
+            *streams = streams.saturating_sub(1);
+            if of_peer.main_streams == 0 && of_peer.bulk_streams == 0 {
                 peers.remove(&self.peer);
             }
         }
@@ -308,7 +326,7 @@ pub(crate) async fn acceptor(
             () = hub.shutdown.cancelled() => return,
             () = feeder.closed() => return,
         };
-        let Some(slot) = Slot::take(&open, peer) else {
+        let Some(slot) = Slot::take(&open, peer, stream.route) else {
             let _span = peer_span(&peer).entered();
             tracing::debug!(%lane, limit = MAX_STREAMS_PER_PEER, "refused stream: too many are open");
             counters.streams_refused.one();
@@ -398,6 +416,8 @@ impl Server {
         tracing::debug!(%lane, error = shown, "inbound stream ended");
         match error {
             Some(LinkError::Garbage(_)) => hub.report(self.peer, Violation::Garbage),
+            // A bulk connection can fail while the main connection to an honest peer stays open.
+            Some(LinkError::Truncated | LinkError::Stalled) if self.slot.route.is_bulk => {}
             Some(LinkError::Truncated) => hub.report(self.peer, Violation::Truncated),
             Some(LinkError::Stalled) => hub.report(self.peer, Violation::Stalled),
             Some(LinkError::OverBudget { .. }) => counters.inbox_dropped.one(),
@@ -488,6 +508,9 @@ impl Server {
             {
                 answers.waiting.extend(answers.batch.drain(..));
                 return Poll::Ready(Step::Responses);
+            }
+            if self.source.lane.is_bulk() && answers.in_flight >= BULK_IN_FLIGHT_MAX {
+                return Poll::Pending;
             }
             match link.poll_frame(cx) {
                 Poll::Ready(Ok(_)) if self.feeder.is_closed() => Poll::Ready(Step::Closed),

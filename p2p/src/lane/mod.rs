@@ -1,7 +1,8 @@
 //! Lanes: request-response and one-way messaging over long-lived streams.
 //!
-//! A lane is a named libp2p stream protocol with its own size limits and queues, so bulk traffic on
-//! one lane does not delay urgent traffic on another.
+//! A lane is a named libp2p stream protocol with its own size limits and queues, so a backlog on
+//! one lane does not block another. Lanes still share a TCP connection, unless they are
+//! [`Lane::bulk`].
 //!
 //! # Data flow
 //!
@@ -70,6 +71,15 @@ pub struct Lane {
     max_request_bytes: usize,
     from: PeerClass,
     is_open_to_guests: bool,
+    traffic: Traffic,
+}
+
+/// The kinds of traffic on one lane. The sender has a stream for each.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub(crate) enum Traffic {
+    Main,
+    Bulk,
+    LongBulk,
 }
 
 impl Lane {
@@ -100,6 +110,7 @@ impl Lane {
             max_request_bytes: MIB,
             from: PeerClass::Unregistered,
             is_open_to_guests: false,
+            traffic: Traffic::Main,
         }
     }
 
@@ -136,6 +147,34 @@ impl Lane {
             is_open_to_guests: true,
             ..self
         }
+    }
+
+    /// Sends on a second connection to the peer, so that large messages and their responses do not
+    /// delay other lanes. Opening that connection takes three round trips on a direct path.
+    ///
+    /// The sender may choose for each message. All reach the same inbox, but order is preserved
+    /// only among those with the same choice. A server that accepts a lane as bulk works on only a
+    /// few requests of a stream at a time.
+    #[must_use]
+    pub const fn bulk(self) -> Self {
+        Self {
+            traffic: Traffic::Bulk,
+            ..self
+        }
+    }
+
+    /// Like [`Self::bulk`], but on another stream, so that short transfers on this lane do not wait
+    /// behind the backlog of a long one.
+    #[must_use]
+    pub const fn long_bulk(self) -> Self {
+        Self {
+            traffic: Traffic::LongBulk,
+            ..self
+        }
+    }
+
+    pub(crate) const fn is_bulk(&self) -> bool {
+        !matches!(self.traffic, Traffic::Main)
     }
 
     /// Returns whether the guests of a private mesh may use this lane.

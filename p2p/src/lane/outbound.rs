@@ -8,7 +8,7 @@ use std::task::{Context, Poll};
 use std::time::Duration;
 
 use bytes::Bytes;
-use libp2p::{PeerId, StreamProtocol};
+use libp2p::PeerId;
 use libp2p_stream::OpenStreamError;
 use mesh30k_backoff::{Backoff, JitteredBackoff};
 use tokio::sync::{oneshot, watch};
@@ -53,8 +53,7 @@ enum End {
     Broken,
     /// The queue is closed because the node is shutting down.
     Closed,
-    /// The stream goes through a relay, and the peer's path has changed. New work needs a new
-    /// stream.
+    /// The stream has an outdated route, or is an idle bulk stream. New work needs a new stream.
     Moved,
 }
 
@@ -105,7 +104,6 @@ pub(crate) struct Worker {
     hub: Arc<Hub>,
     peer: PeerId,
     lane: Lane,
-    protocol: StreamProtocol,
     queue: QueueReceiver,
     reach: watch::Receiver<Reach>,
     counters: Arc<LiveLane>,
@@ -126,7 +124,6 @@ impl Worker {
         Self {
             reach: hub.directory.watch(peer),
             counters: hub.counters.lane(lane.name()),
-            protocol: lane.protocol(),
             backoff: Backoff::new(REOPEN_FIRST, REOPEN_MAX).with_jitter(salt),
             retry: OPEN_RETRY.with_jitter(salt),
             hub,
@@ -201,12 +198,7 @@ impl Worker {
 
     /// Opens a stream and waits for its `Ready` frame. Returns `None` if the stream was lost.
     async fn try_open(&self) -> Result<Option<Link<PeerStream>>, RequestError> {
-        let stream = match self
-            .hub
-            .streams
-            .open(self.peer, self.protocol.clone())
-            .await
-        {
+        let stream = match self.hub.streams.open_lane(self.peer, self.lane).await {
             Ok(stream) => stream,
             Err(OpenStreamError::UnsupportedProtocol(_)) => {
                 return Err(RequestError::NotServed {
@@ -314,9 +306,11 @@ impl Worker {
         let mut pending = Pending::default();
         let mut batch = vec![first];
         let mut steps = 0_u32;
-        let is_relayed = link.stream().is_relayed();
         let hub = Arc::clone(&self.hub);
-        let moved = hub.streams.path_changed(self.peer, is_relayed);
+        let moved = hub
+            .streams
+            .route_outdated(self.peer, self.lane, link.stream().route);
+        let idle_bulk = hub.streams.bulk.timing.idle_bulk;
         tokio::pin!(moved);
         let end = loop {
             for work in batch.drain(..) {
@@ -324,8 +318,9 @@ impl Worker {
             }
             let step = tokio::select! {
                 biased;
-                () = &mut moved, if is_relayed => return self.hand_over(link, pending).await,
+                () = &mut moved => return self.hand_over(link, pending).await,
                 step = poll_step(&mut link, &mut self.queue, &mut batch) => step,
+                () = tokio::time::sleep(idle_bulk), if self.lane.is_bulk() => return self.hand_over(link, pending).await,
             };
             match step {
                 Step::Work(0) => break End::Closed,
@@ -357,7 +352,7 @@ impl Worker {
         }
     }
 
-    /// Leaves a relayed stream to a second worker, which takes no new work. Waits until the peer
+    /// Leaves a stream to a second worker, which takes no new work. Waits until the peer
     /// has read everything that was sent on it, so that the next stream cannot overtake it.
     async fn hand_over(&mut self, mut link: Link<PeerStream>, pending: Pending) -> End {
         link.push(Kind::Ready, 0, Bytes::new());
@@ -471,6 +466,8 @@ impl Worker {
         tracing::debug!(lane = %self.lane, %error, "outbound stream ended");
         match error {
             LinkError::Garbage(_) => self.hub.report(self.peer, Violation::Garbage),
+            // A ban would also close the main connection, which may be healthy.
+            LinkError::Stalled if self.lane.is_bulk() => {}
             LinkError::Stalled => self.hub.report(self.peer, Violation::Stalled),
             // An honest peer truncates a response when it preempts the stream.
             LinkError::Truncated

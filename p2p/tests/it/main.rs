@@ -1,6 +1,7 @@
 //! Integration tests with complete nodes, over the in-memory transport and loopback TCP.
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic)]
 
+mod bulk;
 mod connections;
 mod gossip;
 mod hostile;

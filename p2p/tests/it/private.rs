@@ -14,6 +14,7 @@ use mesh30k_p2p::{
 };
 use parking_lot::Mutex;
 
+use crate::bulk;
 use crate::support::{Node, TIMEOUT, config, eventually, start};
 
 const ADMISSION: Lane = Lane::new("admission").open_to_guests();
@@ -260,10 +261,13 @@ async fn members_behind_nat_meet_through_a_member_until_one_is_removed() {
     );
     a.gossips_to(&mut b).await;
 
+    let tunnel = bulk::tunnel(&a.control, &b.control).await;
+
     // Only the relay learns of the removal.
     relay.knows(&[], &[&a]);
     assert_eq!(b.ask(&relay, Lane::SYNC).await, not_a_member());
     eventually("the circuit is closed", || !a.control.is_connected(&b.id())).await;
+    bulk::assert_closed(tunnel).await;
     eventually("the reservation is gone", || {
         !b.control.is_listening_at_relay()
     })

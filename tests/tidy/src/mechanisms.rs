@@ -421,7 +421,7 @@ const MECHANISMS: &[Mechanism] = &[
                 "is below the node's crates, and lowers the priority of compaction",
             ),
             (
-                "p2p/src/transport.rs",
+                "p2p/src/sockets.rs",
                 "is below the node's crates, and sets one socket option",
             ),
         ],

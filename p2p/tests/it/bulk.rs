@@ -1,0 +1,212 @@
+//! Tests of bulk connections. A proxy that pauses the main connection shows which one carries data.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use libp2p::core::upgrade::OutboundConnectionUpgrade as _;
+use libp2p::noise;
+use mesh30k_p2p::{
+    Config, Control, Lane, MAX_STRIKES, Multiaddr, PeerClass, PeerClassifier, RequestError,
+    TransportKind, Tunnel, port_of, tcp_address, through_any_relay,
+};
+use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _, copy_bidirectional};
+use tokio::net::{TcpListener, TcpStream};
+use tokio::sync::Notify;
+use tokio::time::timeout;
+use tokio_util::compat::{FuturesAsyncReadCompatExt as _, TokioAsyncReadCompatExt as _};
+
+use crate::support::{Node, TIMEOUT, config, connect, eventually, start};
+
+const FILES: Lane = Lane::new("files").bulk();
+const TUNNELS: Lane = Lane::new("tunnels").bulk();
+
+/// Starts a node that echoes the requests on [`FILES`].
+async fn node(n: u8, change: impl FnOnce(&mut Config)) -> Node {
+    let mut config = config(n, TransportKind::Net);
+    change(&mut config);
+    let node = start(config).await;
+    let mut inbox = node.control.accept(FILES).unwrap();
+    tokio::spawn(async move {
+        while let Some(inbound) = inbox.recv().await {
+            inbound.reply.unwrap().send(inbound.body);
+        }
+    });
+    node
+}
+
+async fn echo(from: &Node, to: &Node) {
+    let file = Bytes::from(vec![7; 300_000]);
+    let echoed = from.control.request(to.id(), FILES, file.clone(), TIMEOUT);
+    assert!(echoed.await.unwrap() == file);
+}
+
+pub(crate) async fn tunnel(from: &Control, to: &Control) -> [Tunnel; 2] {
+    let mut listener = to.accept_tunnels(TUNNELS).unwrap();
+    let confirm = async { listener.accept().await.unwrap().1.confirm().await.unwrap() };
+    let open = async { from.open_tunnel(to.local_peer_id(), TUNNELS).await.unwrap() };
+    tokio::join!(open, confirm).into()
+}
+
+pub(crate) async fn assert_closed(mut ends: [Tunnel; 2]) {
+    for end in &mut ends {
+        assert!(timeout(TIMEOUT, end.read_u8()).await.unwrap().is_err());
+    }
+}
+
+fn bulk_connections(node: &Node) -> u64 {
+    let counters = node.control.counters().node;
+    counters.bulk_opened - counters.bulk_closed
+}
+
+/// A TCP proxy in front of a node. Its first connection is the main connection.
+struct Proxy {
+    address: Multiaddr,
+    pause_main: Arc<Notify>,
+}
+
+impl Proxy {
+    async fn start(node: &Node) -> Self {
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let local = listener.local_addr().unwrap();
+        let target = (local.ip(), port_of(&node.address).unwrap());
+        let pause_main = Arc::<Notify>::default();
+
+        let mut next_pause = Arc::clone(&pause_main);
+        tokio::spawn(async move {
+            while let Ok((mut near, _)) = listener.accept().await {
+                let pause = std::mem::take(&mut next_pause);
+                let mut far = TcpStream::connect(target).await.unwrap();
+                tokio::spawn(async move {
+                    tokio::select! {
+                        biased;
+                        () = pause.notified() => std::future::pending().await,
+                        _ = copy_bidirectional(&mut near, &mut far) => {}
+                    }
+                });
+            }
+        });
+        Self {
+            address: tcp_address(local.ip(), local.port())
+                .with_p2p(node.id())
+                .unwrap(),
+            pause_main,
+        }
+    }
+}
+
+#[tokio::test]
+async fn either_end_gets_a_second_connection_from_the_dialler() {
+    for opener in [0, 1] {
+        let mut listener = node(1, |_| {}).await;
+        let proxy = Proxy::start(&listener).await;
+        let mut dialler = node(2, |it| it.bootstrap = vec![proxy.address.clone()]).await;
+        listener.up(dialler.id()).await;
+        dialler.up(listener.id()).await;
+        let nodes = [dialler, listener];
+        echo(&nodes[opener], &nodes[1 - opener]).await;
+
+        proxy.pause_main.notify_one();
+        let [a, b] = &nodes;
+        for (from, to) in [(a, b), (b, a)] {
+            echo(from, to).await;
+            let unknown = from.control.open_tunnel(to.id(), TUNNELS).await;
+            assert!(matches!(unknown, Err(RequestError::NotServed { .. })));
+            assert_eq!(bulk_connections(from), 1);
+            assert_eq!(from.control.counters().node.inbound_failures, 0);
+        }
+    }
+}
+
+#[tokio::test]
+async fn relayed_data_avoids_the_main_connections_to_the_relay() {
+    let relay = node(1, |it| it.is_relay = true).await;
+    let proxies = [Proxy::start(&relay).await, Proxy::start(&relay).await];
+    let a = node(2, |it| it.bootstrap = vec![proxies[0].address.clone()]).await;
+    let b = node(3, |it| it.bootstrap = vec![proxies[1].address.clone()]).await;
+    for end in [&a, &b] {
+        end.control.listen_at_relays(true).unwrap();
+        eventually("it has a reservation", || {
+            end.control.is_listening_at_relay()
+        })
+        .await;
+    }
+    a.control.add_address(b.id(), through_any_relay()).unwrap();
+    echo(&a, &b).await;
+
+    for proxy in &proxies {
+        proxy.pause_main.notify_one();
+    }
+    echo(&a, &b).await;
+    echo(&b, &a).await;
+    assert_eq!([&a, &relay, &b].map(bulk_connections), [2, 2, 2]);
+}
+
+#[tokio::test]
+async fn lane_uses_the_main_connection_until_a_bulk_connection_is_admitted() {
+    let class = Arc::new(parking_lot::Mutex::new(PeerClass::Unregistered));
+    let seen = Arc::clone(&class);
+    let mut a = node(1, |_| {}).await;
+    let mut b = node(2, |it| {
+        it.classifier = PeerClassifier::new(move |_| *seen.lock())
+    })
+    .await;
+    connect(&mut a, &mut b).await;
+    echo(&a, &b).await;
+    assert_eq!(bulk_connections(&b), 0);
+
+    *class.lock() = PeerClass::Member;
+    eventually("it has connected by itself", || bulk_connections(&a) == 1).await;
+    echo(&a, &b).await;
+    let counters = a.control.counters();
+    assert_eq!(counters.node.bulk_fallbacks, 1);
+    assert_eq!(counters.lanes["files"].streams_opened, 2);
+}
+
+#[tokio::test]
+async fn connection_closes_without_streams_and_with_a_ban() {
+    const IDLE: Duration = Duration::from_millis(200);
+    let mut a = node(1, |it| it.timing.idle_bulk = IDLE).await;
+    let mut b = node(2, |_| {}).await;
+    connect(&mut a, &mut b).await;
+    echo(&a, &b).await;
+    eventually("the idle connection is closed", || {
+        bulk_connections(&b) == 0
+    })
+    .await;
+
+    let ends = tunnel(&a.control, &b.control).await;
+    tokio::time::sleep(3 * IDLE).await;
+    assert_eq!(bulk_connections(&b), 1, "a silent tunnel keeps it open");
+
+    for _ in 0..MAX_STRIKES {
+        b.control.blame(a.id());
+    }
+    assert_closed(ends).await;
+}
+
+#[tokio::test]
+async fn only_a_connected_peer_is_admitted_and_only_four_times() {
+    const CONNECTED: u8 = 2;
+    const STRANGER: u8 = 3;
+    let mut victim = node(1, |_| {}).await;
+    let mut peer = node(CONNECTED, |_| {}).await;
+    connect(&mut peer, &mut victim).await;
+    let address = ("127.0.0.1", port_of(&victim.address).unwrap());
+
+    for (n, expected) in [(STRANGER, 0), (CONNECTED, 4)] {
+        let noise = noise::Config::new(&config(n, TransportKind::Net).keypair).unwrap();
+        let noise = noise.with_prologue(b"/mesh30k/bulk/1".to_vec());
+        let mut admitted = Vec::new();
+        for _ in 0..6 {
+            let mut socket = TcpStream::connect(address).await.unwrap();
+            socket.write_u8(b'B').await.unwrap();
+            let handshake = noise.clone().upgrade_outbound(socket.compat(), "");
+            let mut socket = handshake.await.unwrap().1.compat();
+            if socket.read_u8().await.is_ok() {
+                admitted.push(socket);
+            }
+        }
+        assert_eq!(admitted.len(), expected);
+    }
+}
