@@ -22,12 +22,12 @@ const UNPROVEN_CLAIMS_MAX: u32 = 4;
 /// Number of terms that a member may begin in quick succession.
 const TERM_BURST: u32 = 3;
 /// After the burst, a member may begin one term per this many election timeouts.
-const TIMEOUTS_PER_TERM: u32 = 8;
+const TIMEOUTS_PER_TERM: u32 = 4;
 /// After this many election timeouts without a leader, a suspended member may lead for one term. It
 /// may be the only member that can win, for example because it has the longest log.
-const LEADERLESS_TIMEOUTS: u32 = 10;
+const LEADERLESS_TIMEOUTS: u32 = 5;
 /// A pre-vote request shows for this many election timeouts that its sender has no leader.
-const PRE_VOTE_TIMEOUTS: u32 = 5;
+const PRE_VOTE_TIMEOUTS: u32 = 2;
 /// Minimum interval between two unproven terms that are accepted from one member, while the voters
 /// stay the same.
 const TRUST_EVERY: Duration = Duration::from_secs(3_600);
@@ -422,7 +422,7 @@ mod tests {
             for (term, gap_ms) in (1..).zip(gaps_ms) {
                 now += Duration::from_millis(gap_ms);
                 begun += u64::from(conduct.begin(now, 1, term));
-                prop_assert!((term.min(3)..=3 + now.as_secs() / 8).contains(&begun));
+                prop_assert!((term.min(3)..=3 + now.as_secs() / 4).contains(&begun));
             }
         }
     }

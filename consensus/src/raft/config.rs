@@ -1,48 +1,35 @@
 //! Configuration of a Raft group: timeouts, durability and log retention.
 
+use std::time::Duration;
+
 use openraft::{Config, SnapshotPolicy};
 
 use crate::group::{GroupId, MemberId, StoreId};
 use crate::raft::GroupError;
 
-/// Heartbeat intervals and election timeouts of a group, in milliseconds.
+/// The heartbeat interval and the election timeout of a group.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Timing {
-    /// Interval between the leader's heartbeats. It must exceed 4/3 of the round-trip time to a
-    /// majority: a heartbeat times out after 3/4 of the interval, and an idle leader without
-    /// answers loses its lease and refuses proposals.
+    /// Interval between the leader's heartbeats. openraft discards later answers, so it must exceed
+    /// the round trip to a majority. Otherwise an idle leader loses its lease and refuses
+    /// proposals.
     pub heartbeat_ms: u64,
-    /// A heartbeat is skipped if the follower responded to any request within this interval.
-    pub heartbeat_min_ms: u64,
-    /// Minimum election timeout, counted from the end of the leader's lease. It is also the timeout
-    /// for vote requests, so elections fail if the round-trip time between members exceeds it.
-    pub election_min_ms: u64,
-    /// Maximum election timeout. The actual timeout is chosen randomly for each election. This is
-    /// also the length of openraft's leader lease, and the timeout after which entries are resent.
-    pub election_max_ms: u64,
+    /// Time for which a member waits for a silent leader, or for the result of an election. It is
+    /// also the leader's lease, and the timeout of votes and appends. It must exceed a round trip
+    /// and two fsyncs, because a write may have to wait for an fsync that is already running.
+    pub election_timeout_ms: u64,
 }
 
 impl Timing {
-    /// Timing of the global group, and of the few sector groups of a private mesh. It allows round
-    /// trips of 375 ms; the longest between data centres is 315 ms. An election starts 2 to 2.4 s
-    /// after the last message from the leader: a 1.2 s lease plus a timeout of 0.8 to 1.2 s.
+    /// The timing of all groups. It allows a round trip of 600 ms together with an fsync of 1 s.
     pub const DEFAULT: Self = Self {
-        heartbeat_ms: 500,
-        heartbeat_min_ms: 100,
-        election_min_ms: 800,
-        election_max_ms: 1200,
+        heartbeat_ms: 1_000,
+        election_timeout_ms: 3_000,
     };
 
-    /// Timing of public sector groups. A machine may host hundreds of them, so the intervals are
-    /// long to keep the idle cost low. A new coordinator is still elected within 5 s. An election
-    /// starts 3.5 to 4 s after the last message from the leader: a 2 s lease plus a timeout of 1.5
-    /// to 2 s.
-    pub const SECTOR: Self = Self {
-        heartbeat_ms: 1000,
-        heartbeat_min_ms: 300,
-        election_min_ms: 1550,
-        election_max_ms: 2000,
-    };
+    pub(crate) const fn election_timeout(self) -> Duration {
+        Duration::from_millis(self.election_timeout_ms)
+    }
 }
 
 /// Determines whether a log append is acknowledged before or after fsync. Votes are always synced
@@ -86,7 +73,6 @@ pub struct GroupConfig {
     pub me: MemberId,
     /// The id of this node's data directory, sent with every request and response.
     pub store_id: StoreId,
-    /// Heartbeat intervals and election timeouts.
     pub timing: Timing,
     /// Whether appends wait for fsync.
     pub durability: Durability,
@@ -110,14 +96,12 @@ impl GroupConfig {
 
     /// Returns the preset for a sector group.
     pub const fn sector(id: GroupId, me: MemberId, store_id: StoreId) -> Self {
-        let timing = Timing::SECTOR;
-        let durability = Durability::Unsynced;
         Self {
             id,
             me,
             store_id,
-            timing,
-            durability,
+            timing: Timing::DEFAULT,
+            durability: Durability::Unsynced,
             retention: Retention::DEFAULT,
         }
     }
@@ -127,10 +111,13 @@ impl GroupConfig {
         let config = Config {
             cluster_name: self.id.to_string(),
             heartbeat_interval: self.timing.heartbeat_ms,
-            heartbeat_min_interval: Some(self.timing.heartbeat_min_ms),
-            election_timeout_min: self.timing.election_min_ms,
-            election_timeout_max: self.timing.election_max_ms,
-            enable_pre_vote: Some(true),
+            // A follower that has just acknowledged an append needs no heartbeat.
+            heartbeat_min_interval: Some(self.timing.heartbeat_ms / 2),
+            // `ElectionTimer` starts the elections. openraft still uses the minimum as the timeout
+            // of a vote request and the maximum as the lease, and requires them to differ.
+            enable_elect: false,
+            election_timeout_min: self.timing.election_timeout_ms.saturating_sub(1),
+            election_timeout_max: self.timing.election_timeout_ms,
             // A restarted leader must not resume leading its old term. It may have lost entries
             // that it already replicated, and it does not know the commit index. It could therefore
             // propose a second block at the same height and be slashed.
@@ -171,18 +158,11 @@ mod tests {
     use super::*;
 
     #[test]
-    fn presets_are_valid_and_tolerate_skipped_heartbeats() {
-        for timing in [Timing::DEFAULT, Timing::SECTOR] {
-            let mut group = GroupConfig::global(0, 0, 1, StoreId([0; 32]));
-            group.timing = timing;
-            let config = group.openraft().unwrap();
-            assert_eq!(config.enable_pre_vote, Some(true));
-            assert_eq!(config.enable_leader_restore, Some(false));
-            let tick = timing.heartbeat_ms * 13 / 64;
-            assert!(timing.heartbeat_ms + timing.heartbeat_min_ms + tick < timing.election_min_ms);
-        }
-        let mut wrong = GroupConfig::sector(GroupId::sector(0, 0, 0), 1, StoreId([0; 32]));
-        wrong.timing.election_min_ms = 100;
-        assert!(matches!(wrong.openraft(), Err(GroupError::Config { .. })));
+    fn election_timeout_must_exceed_heartbeat_interval() {
+        let mut group = GroupConfig::global(0, 0, 1, StoreId([0; 32]));
+        assert_eq!(group.openraft().unwrap().enable_leader_restore, Some(false));
+
+        group.timing.election_timeout_ms = group.timing.heartbeat_ms;
+        assert!(matches!(group.openraft(), Err(GroupError::Config { .. })));
     }
 }

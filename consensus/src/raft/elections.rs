@@ -26,7 +26,7 @@ use crate::raft::conduct::{Conduct, Offence, OffenceKind};
 use crate::raft::meta::MetaTable;
 use crate::raft::proof::{Electorate, Proof, Stage};
 use crate::raft::rpc_error::{RpcError, TermClaim};
-use crate::raft::{GroupConfig, LogError, Timing};
+use crate::raft::{GroupConfig, LogError};
 use crate::storage::{KvStore, WriteBatch};
 
 /// Maximum distance between the highest proven term and a term that is accepted without proof. It
@@ -46,7 +46,11 @@ pub(crate) struct Elections {
     pub(crate) group: GroupId,
     kv: Arc<dyn KvStore>,
     clock: Clock,
-    timing: Timing,
+    /// The election timeout.
+    pub(crate) timeout: Duration,
+    /// The term in which this member started. Its election is not worth waiting for: it was either
+    /// held before a restart, or it is term 1, in which every founder votes for itself.
+    pub(crate) first_term: u64,
     state: Mutex<State>,
 }
 
@@ -103,9 +107,9 @@ impl Elections {
         clock: Clock,
     ) -> Result<Self, LogError> {
         let highest = MetaTable::new(Arc::clone(&kv), config.id).read(HIGHEST, HIGHEST_NAME)?;
-        let conduct = Conduct::new(Duration::from_millis(config.timing.election_max_ms));
+        let timeout = config.timing.election_timeout();
         let state = State {
-            conduct,
+            conduct: Conduct::new(timeout),
             highest,
             opened_at: Duration::ZERO,
             trusted_term: 0,
@@ -121,7 +125,8 @@ impl Elections {
             group: config.id,
             kv,
             clock,
-            timing: config.timing,
+            timeout,
+            first_term: state.proven_term(),
             state: Mutex::new(state),
         })
     }
@@ -345,13 +350,12 @@ impl Elections {
     ) -> Result<(), RpcError> {
         let is_running = if term > own_term.saturating_add(1) {
             // This member has only seen a proof, so the election may not even have started.
-            self.now()
-                < self.state.lock().opened_at
-                    + Duration::from_millis(2 * self.timing.election_max_ms)
+            term > self.first_term.saturating_add(1)
+                && self.now() < self.state.lock().opened_at + 2 * self.timeout
         } else {
             term > own_term
-                && vote_age
-                    .is_some_and(|age| age < Duration::from_millis(self.timing.election_min_ms))
+                && own_term > self.first_term
+                && vote_age.is_some_and(|age| age < self.timeout)
         };
         if is_running {
             Err(RpcError::ElectionRunning { term })
@@ -369,12 +373,11 @@ impl Elections {
     ) -> Result<Signature, RpcError> {
         let mut state = self.state.lock();
         let now = self.now();
-        let timeout = Duration::from_millis(self.timing.election_min_ms);
         // Raft may have granted the pre-vote just before it learned of this member's own majority.
         if stage == Stage::PreVote
             && state
                 .pre_elected
-                .is_some_and(|(won, at)| won == term && now < at + timeout)
+                .is_some_and(|(won, at)| won == term && now < at + self.timeout)
         {
             return Err(RpcError::AlreadyCandidate { me: self.me, term });
         }

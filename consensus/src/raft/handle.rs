@@ -1,5 +1,6 @@
 //! The handle to a running Raft group.
 
+use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 use std::marker::PhantomData;
 use std::sync::Arc;
@@ -10,19 +11,18 @@ use bytes::Bytes;
 use openraft::async_runtime::WatchReceiver;
 use openraft::errors::{ClientWriteError, Fatal, InitializeError, RaftError};
 use openraft::impls::EmptyNode;
-use openraft::raft::TransferLeaderRequest;
 use openraft::type_config::{AsyncRuntime, TypeConfigExt};
 use openraft::{ChangeMembers, Instant as _, Raft};
 
 use crate::app::{Application, LogPosition};
 use crate::group::{GroupId, MemberId};
+use crate::raft::election_timer::ElectionTimer;
 use crate::raft::elections::Elections;
 use crate::raft::frame::{PeerCheck, Sender};
 use crate::raft::gate::Gate;
 use crate::raft::log_check::LEARNERS_MAX;
 use crate::raft::network::Network;
 use crate::raft::serve::Server;
-use crate::raft::step_down::{TAKEOVER_TIMEOUT, TransferTarget, next_leader};
 use crate::raft::type_config::{RaftConfig, position};
 use crate::raft::{
     Electorate, GroupConfig, GroupError, Leadership, LeadershipWatch, LogStore, Offence,
@@ -33,6 +33,9 @@ use crate::transport::{MAX_ENTRY_BYTES, RaftLane, Transport};
 
 /// Maximum number of in-flight proposals per group.
 pub const MAX_PROPOSALS_IN_FLIGHT: usize = 1024;
+/// Maximum time that a stopping leader waits for its successor. The request has arrived by then,
+/// and the election continues without this member.
+pub const STEP_DOWN_MAX: Duration = Duration::from_secs(1);
 
 /// The result of a committed and applied proposal.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -103,14 +106,12 @@ impl<RT: AsyncRuntime> Group<RT> {
             member: config.me,
             store_id: config.store_id,
         };
-        let append_ttl = Duration::from_millis(config.timing.election_max_ms);
         let network = Network::<RT> {
             group,
             me,
             transport,
             check: Arc::clone(&check),
             elections: Arc::clone(&elections),
-            append_ttl,
             runtime: PhantomData,
         };
         let log = LogStore::<RT>::new(Arc::new(log));
@@ -124,6 +125,14 @@ impl<RT: AsyncRuntime> Group<RT> {
             group,
             reason: e.to_string(),
         })?;
+
+        let timer = ElectionTimer {
+            config,
+            raft: raft.clone(),
+            gate: Arc::downgrade(&gate),
+            first_term: elections.first_term,
+        };
+        drop(RaftConfig::<RT>::spawn(timer.run()));
         Ok(Self {
             config,
             raft,
@@ -318,89 +327,50 @@ impl<RT: AsyncRuntime> Group<RT> {
             .map_err(|fatal| self.stopped(&fatal))
     }
 
-    /// Revokes the leader lease of member `gone` for the rest of the term. Does nothing unless
-    /// `gone` is the current leader.
+    /// Transfers leadership if this node is the leader, and waits at most `within` until another
+    /// node leads. Returns `true` if this node is no longer the leader.
     ///
-    /// This member can then start an election or grant votes without waiting for the lease to
-    /// expire, even if heartbeats resume. If the leader is in fact still running, it keeps its role
-    /// as long as its heartbeats reach every member in time.
-    pub async fn revoke_lease(&self, gone: MemberId) {
-        let (leader, vote) = {
-            let receiver = self.raft.server_metrics();
-            let metrics = receiver.borrow_watched();
-            (metrics.current_leader, metrics.vote)
-        };
-        if leader == Some(gone) && gone != self.config.me {
-            // openraft has no API to revoke a lease. As a workaround, request a leadership transfer
-            // to `gone`, which cancels the lease on every other member. Errors are ignored, because
-            // a stopped group has no lease.
-            self.raft
-                .handle_transfer_leader(TransferLeaderRequest::new(vote, gone, None))
-                .await
-                .ok();
-        }
-    }
-
-    /// Transfers leadership if this node is the leader, and waits until another node leads. Returns
-    /// `true` if this node is no longer the leader.
-    ///
-    /// The target is the most up-to-date voter that responded recently and is not suspended. If
-    /// that voter does not take over, the next one is tried. The call gives up after `within`, or
-    /// immediately if there is no such voter.
+    /// Only one voter is asked, because a second candidate could split the vote of a slow first
+    /// one. If it does not take over, the others hold an election after the usual timeout.
     pub async fn step_down(&self, within: Duration) -> bool {
         if !self.is_leader() {
             return true;
         }
-        let handed = RaftConfig::<RT>::timeout(within, self.ask_each_in_turn()).await;
-        if handed.is_err() || self.is_leader() {
-            tracing::warn!(group = %self.id(), "leadership transfer failed; the remaining voters \
-                must hold an election");
+        let Some(to) = self.successor() else {
+            tracing::warn!(group = %self.id(), "cannot transfer leadership: no other voter can lead");
+            return false;
+        };
+
+        let transfer = async {
+            if self.transfer_leader(to).await.is_ok() {
+                self.another_leads().await;
+            }
+        };
+        if RaftConfig::<RT>::timeout(within, transfer).await.is_err() {
+            tracing::info!(group = %self.id(), "node {to} has not taken over leadership yet");
         }
         !self.is_leader()
     }
 
-    async fn ask_each_in_turn(&self) {
-        let mut asked = BTreeMap::new();
-        while self.is_leader() {
-            let Some(to) = self.next_leader(&asked) else {
-                return;
-            };
-            *asked.entry(to).or_default() += 1;
-            if self.transfer_leader(to).await.is_err() {
-                return;
-            }
-            // If the voter does not take over in time, try the other voters before retrying it.
-            RaftConfig::<RT>::timeout(TAKEOVER_TIMEOUT, self.another_leads())
-                .await
-                .ok();
-        }
-        self.another_leads().await;
-    }
-
-    fn next_leader(&self, asked: &BTreeMap<MemberId, u32>) -> Option<MemberId> {
+    /// Returns the responsive voter with the longest log that is not suspended. Among equals, the
+    /// one that answered last is the most likely to be running.
+    fn successor(&self) -> Option<MemberId> {
         let receiver = self.raft.metrics();
         let metrics = receiver.borrow_watched();
         let matched = metrics.replication.as_ref()?;
         let heard = metrics.heartbeat.as_ref()?;
-        let lease = Duration::from_millis(self.config.timing.election_max_ms);
-        let others = metrics
-            .membership_config
-            .voter_ids()
-            .filter(|member| *member != self.config.me && !self.is_suspended(*member));
-        next_leader(others.map(|member| {
-            TransferTarget {
-                member,
-                matched: matched
-                    .get(&member)
-                    .and_then(Option::as_ref)
-                    .map(|id| id.index),
-                is_heard: heard
-                    .get(&member)
-                    .and_then(Option::as_ref)
-                    .is_some_and(|at| at.elapsed() < lease),
-                asked: asked.get(&member).copied().unwrap_or_default(),
+
+        let mut best = None;
+        for member in metrics.membership_config.voter_ids() {
+            if member != self.config.me
+                && !self.is_suspended(member)
+                && let Some(Some(heard_at)) = heard.get(&member)
+                && heard_at.elapsed() < self.config.timing.election_timeout()
+            {
+                best = best.max(Some((matched.get(&member), **heard_at, Reverse(member))));
             }
-        }))
+        }
+        best.map(|(.., Reverse(member))| member)
     }
 
     async fn another_leads(&self) {
@@ -412,7 +382,7 @@ impl<RT: AsyncRuntime> Group<RT> {
         }
     }
 
-    /// Returns the voters that have asked this member for a pre-vote within the last five election
+    /// Returns the voters that have asked this member for a pre-vote within the last two election
     /// timeouts. They are running, but follow no leader.
     pub fn leaderless_voters(&self) -> Vec<MemberId> {
         self.elections
@@ -490,7 +460,6 @@ impl<RT: AsyncRuntime> Group<RT> {
     /// heartbeats. A leader should also [step down](Self::step_down).
     pub fn set_read_only(&self, read_only: bool) {
         self.gate.set_read_only(read_only);
-        self.raft.runtime_config().elect(!read_only);
     }
 
     pub fn is_read_only(&self) -> bool {

@@ -19,6 +19,7 @@
 //! - Log entries are hash-chained and metadata is checksummed. A member with corrupt storage
 //!   refuses to start.
 //! - The application can reject entries from a leader and can apply backpressure.
+//! - A separate timer starts the elections, so that long timeouts do not delay a start.
 //! - A member with a nearly full disk can be made read-only.
 //!
 //! # Byzantine members
@@ -30,7 +31,7 @@
 //!   with a [`Proof`]: a majority of pre-votes or votes, or the previous leader's resignation.
 //! - A leader shows a majority of votes until the follower has accepted them. Later appends carry
 //!   no signature.
-//! - A member gets votes for three terms in quick succession, and then for one term per 16 election
+//! - A member gets votes for three terms in quick succession, and then for one term per 4 election
 //!   timeouts. It gets no pre-vote while an earlier election is running, so it cannot keep the
 //!   proof of a future term.
 //! - Memberships must match the [`Electorate`]. Appends never change committed entries or commit
@@ -46,6 +47,7 @@
 mod claim;
 mod conduct;
 mod config;
+mod election_timer;
 mod elections;
 mod error;
 mod frame;
@@ -63,7 +65,6 @@ mod raft_log;
 mod rpc_error;
 mod serve;
 mod state_machine;
-mod step_down;
 mod type_config;
 
 pub(crate) use conduct::SUSPENSION_BACKOFF;
@@ -73,12 +74,11 @@ pub use error::{GroupError, LogError, ProposeError};
 pub use frame::{PeerCheck, PeerRejected, accept_any_peer};
 pub use gate::RefusedEntry;
 pub use group_set::{GroupSet, GroupSetConfig};
-pub use handle::{Group, MAX_PROPOSALS_IN_FLIGHT, Proposed};
+pub use handle::{Group, MAX_PROPOSALS_IN_FLIGHT, Proposed, STEP_DOWN_MAX};
 pub use leadership::{Leadership, LeadershipWatch};
 pub use log_adapter::LogStore;
 pub use opaque::Opaque;
 pub use proof::{Electorate, Proof, Stage};
 pub use raft_log::RaftLog;
 pub use state_machine::StateMachine;
-pub use step_down::STEP_DOWN_MAX;
 pub use type_config::RaftConfig;

@@ -26,8 +26,8 @@ use crate::raft::{OffenceKind, Opaque, Proof, Stage};
 use crate::transport::{RaftLane, Transport, TransportError};
 
 /// Minimum assumed bandwidth between members. Each request's timeout is extended by the time needed
-/// to send its frame at this rate.
-const SLOWEST_BYTES_PER_S: u64 = 1_024 * 1_024;
+/// to send its frame at this rate. A leader may share a home uplink among all its followers.
+const SLOWEST_BYTES_PER_S: u64 = 64 * 1_024;
 /// Maximum number of consecutive conflict responses. The binary search for a follower's last
 /// matching entry needs fewer. Further conflicts cause a backoff, so that a follower cannot make
 /// the leader resend entries in a tight loop.
@@ -40,9 +40,6 @@ pub(crate) struct Network<RT> {
     pub(crate) transport: Arc<dyn Transport>,
     pub(crate) check: PeerCheck,
     pub(crate) elections: Arc<Elections>,
-    /// Timeout for an append, excluding transfer time. openraft's default is the heartbeat
-    /// interval, which is too short for an intercontinental link or a briefly busy disk.
-    pub(crate) append_ttl: Duration,
     pub(crate) runtime: PhantomData<fn() -> RT>,
 }
 
@@ -56,7 +53,6 @@ pub(crate) struct Client<RT> {
     transport: Arc<dyn Transport>,
     check: PeerCheck,
     elections: Arc<Elections>,
-    append_ttl: Duration,
     /// This leader's vote, if the peer accepted the previous request. The next append then needs no
     /// proof.
     accepted: Option<Vote>,
@@ -78,7 +74,6 @@ impl<RT> Network<RT> {
             transport: Arc::clone(&self.transport),
             check: Arc::clone(&self.check),
             elections: Arc::clone(&self.elections),
-            append_ttl: self.append_ttl,
             accepted: None,
             conflicts: 0,
             refusal: String::new(),
@@ -111,13 +106,15 @@ impl<RT: AsyncRuntime> Client<RT> {
         lane: RaftLane,
         action: RPCTypes,
         request: &Request<RT>,
-        ttl: Duration,
+        option: &RPCOption,
     ) -> Result<Response<RT>, Failure<RT>> {
         let sent_at = self.elections.now();
         let body = (request, self.proof_for(request));
         let frame =
             encode(self.me, &body).map_err(|e| RPCError::Network(NetworkError::from_string(e)))?;
-        let ttl = ttl + Duration::from_micros(frame.len() as u64 * 1_000_000 / SLOWEST_BYTES_PER_S);
+        // openraft gives an append only one heartbeat interval, which leaves no time for an fsync.
+        let ttl = option.hard_ttl().max(self.elections.timeout)
+            + Duration::from_micros(frame.len() as u64 * 1_000_000 / SLOWEST_BYTES_PER_S);
         let sent = self
             .transport
             .call(self.target, self.group, lane, frame, ttl);
@@ -268,17 +265,12 @@ impl<RT: AsyncRuntime> RaftNetworkV2<RaftConfig<RT>> for Client<RT> {
         rpc: AppendEntriesRequest<RaftConfig<RT>>,
         option: RPCOption,
     ) -> Result<AppendEntriesResponse<RaftConfig<RT>>, Failure<RT>> {
-        let ttl = if self.lane == RaftLane::Append {
-            self.append_ttl
-        } else {
-            option.soft_ttl()
-        };
         match self
             .call(
                 self.lane,
                 RPCTypes::AppendEntries,
                 &Request::Append(rpc),
-                ttl,
+                &option,
             )
             .await?
         {
@@ -294,7 +286,7 @@ impl<RT: AsyncRuntime> RaftNetworkV2<RaftConfig<RT>> for Client<RT> {
     ) -> Result<VoteResponse<RaftConfig<RT>>, Failure<RT>> {
         let request = Request::Vote(rpc);
         match self
-            .call(RaftLane::Vote, RPCTypes::Vote, &request, option.hard_ttl())
+            .call(RaftLane::Vote, RPCTypes::Vote, &request, &option)
             .await?
         {
             Response::Vote(response) => Ok(response),
@@ -309,7 +301,7 @@ impl<RT: AsyncRuntime> RaftNetworkV2<RaftConfig<RT>> for Client<RT> {
     ) -> Result<VoteResponse<RaftConfig<RT>>, Failure<RT>> {
         let request = Request::PreVote(rpc);
         match self
-            .call(RaftLane::Vote, RPCTypes::Vote, &request, option.hard_ttl())
+            .call(RaftLane::Vote, RPCTypes::Vote, &request, &option)
             .await?
         {
             Response::PreVote(response) => Ok(response),
@@ -333,7 +325,7 @@ impl<RT: AsyncRuntime> RaftNetworkV2<RaftConfig<RT>> for Client<RT> {
             RaftLane::Snapshot,
             RPCTypes::InstallSnapshot,
             &request,
-            option.soft_ttl(),
+            &option,
         );
         match RaftConfig::<RT>::select2(cancel, called).await {
             Select2::First(closed) => Err(StreamingError::Closed(closed)),
@@ -350,12 +342,7 @@ impl<RT: AsyncRuntime> RaftNetworkV2<RaftConfig<RT>> for Client<RT> {
     ) -> Result<TransferLeaderResponse<RaftConfig<RT>>, Failure<RT>> {
         let request = Request::TransferLeader(rpc);
         match self
-            .call(
-                RaftLane::Vote,
-                RPCTypes::TransferLeader,
-                &request,
-                option.soft_ttl(),
-            )
+            .call(RaftLane::Vote, RPCTypes::TransferLeader, &request, &option)
             .await?
         {
             Response::TransferLeader(response) => Ok(response),

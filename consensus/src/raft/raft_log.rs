@@ -282,7 +282,15 @@ impl RaftLog {
     pub(crate) fn save_vote(&self, vote: &Vote, done: DurableCallback) -> Result<(), LogError> {
         let mut batch = WriteBatch::new();
         self.meta.put(&mut batch, VOTE, "vote", vote)?;
-        self.kv.write_durable(&batch, done);
+
+        // openraft stores a vote again once its candidate has won. Raft's safety needs only the
+        // term and the candidate, so this saves the leader and its voters an fsync each.
+        let stored = self.read_vote()?;
+        if vote.committed && stored.is_some_and(|stored| stored.leader_id == vote.leader_id) {
+            done(self.kv.write(&batch));
+        } else {
+            self.kv.write_durable(&batch, done);
+        }
         Ok(())
     }
 

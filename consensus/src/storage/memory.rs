@@ -93,12 +93,20 @@ impl MemDisk {
     /// Makes all writes durable and completes the pending callbacks. Returns the number of
     /// callbacks.
     pub fn flush(&self) -> usize {
-        let pending = self.lock().sync();
-        let completed = pending.len();
+        let completed = self.pending();
+        self.flush_first(completed);
+        completed
+    }
+
+    /// Ends a slow sync that began when `count` callbacks were pending. Later ones keep waiting.
+    pub fn flush_first(&self, count: usize) {
+        let mut disk = self.lock();
+        let mut pending = disk.sync();
+        disk.pending = pending.split_off(count.min(pending.len()));
+        drop(disk);
         for done in pending {
             done(Ok(()));
         }
-        completed
     }
 
     /// Simulates a failed sync. Pending callbacks receive an error, and the on-disk state is

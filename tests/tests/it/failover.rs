@@ -12,7 +12,7 @@ use mesh30k_tests::wait::{OUTCOME_TIMEOUT, Stopwatch, wait_closely};
 /// The only node that is not a validator.
 const OBSERVER: u32 = 5;
 /// The time allowed for leader failover.
-const NEW_BLOCK_MAX: Duration = Duration::from_secs(3);
+const NEW_BLOCK_MAX: Duration = Duration::from_secs(5);
 /// The timeout for a batch of payments, generous enough for a busy machine.
 const PAYMENTS_MAX: Duration = Duration::from_secs(60);
 

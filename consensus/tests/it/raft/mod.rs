@@ -14,6 +14,7 @@ mod read_only;
 mod real;
 mod recorder;
 mod sim;
+mod slow;
 mod split_vote;
 mod step_down;
 mod suite;

@@ -3,18 +3,17 @@
 
 use std::time::Duration;
 
-use mesh30k_consensus::raft::Timing;
 use openraft::type_config::AsyncRuntime;
 use openraft_rt_sim::SimRuntime;
 
 use crate::raft::sim::net::{Conditions, now_ms};
-use crate::raft::step_down::{group_of, wait_for_leader};
+use crate::raft::step_down::{ELECTION_MS, group_of, wait_for_leader};
 
 /// One-way latency. It is large compared with the random part of the election timeout, so pre-vote
 /// requests often cross.
 const LATENCY_US: u64 = 100_000;
-/// The lease, one election timeout, and four round trips.
-const FAILOVER_MAX_MS: u64 = 2 * Timing::DEFAULT.election_max_ms + 8 * LATENCY_US / 1_000;
+/// One election and four round trips.
+const FAILOVER_MAX_MS: u64 = ELECTION_MS + 8 * LATENCY_US / 1_000;
 
 /// Crashes the leader. Returns the number of terms and the time in ms until another member leads.
 async fn fail_over(seed: u64, members: u64) -> (u64, u64) {
@@ -32,7 +31,7 @@ async fn fail_over(seed: u64, members: u64) -> (u64, u64) {
 }
 
 /// Each split vote counts against the candidates' rate limit on terms. Three in a row would leave
-/// the group without a leader for 8 election timeouts.
+/// the group without a leader for 4 election timeouts.
 #[test]
 fn simultaneous_pre_votes_do_not_split_the_vote() {
     for members in [3, 4] {

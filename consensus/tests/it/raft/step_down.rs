@@ -12,9 +12,10 @@ use crate::raft::recorder::Keeps;
 use crate::raft::sim::cluster::{Cluster, Faults};
 use crate::raft::sim::net::now_ms;
 
-/// Time limit for a leadership transfer. It is well below the 850 ms after which a follower would
-/// start an election.
+/// Time limit for a leadership transfer. It is well below the election timeout.
 const AT_ONCE_MS: u64 = 200;
+/// Time limit for an election on fast links: the election timeout and the random delay.
+pub const ELECTION_MS: u64 = Timing::DEFAULT.election_timeout_ms + 1_000;
 const STEP: Duration = Duration::from_millis(1);
 const SEEDS: std::ops::Range<u64> = 1..9;
 
@@ -103,14 +104,15 @@ fn transfer_skips_dead_voter() {
     }
 }
 
-/// A voter that has just crashed still looks responsive. When it does not take over, the next voter
-/// is tried.
+/// A voter that has just crashed still looks responsive. When it does not take over, the others
+/// hold an election.
 #[test]
-fn transfer_retries_after_target_crashes() {
+fn transfer_to_crashed_voter_costs_one_election() {
     for seed in SEEDS {
         let gap = SimRuntime::with_seed(seed).block_on(async {
             let (mut cluster, leader) = group_of(seed, 5).await;
-            // All logs are equally long, so the voter with the lowest id is tried first.
+            // After a heartbeat, all voters are equal, so the one with the lowest id is asked.
+            SimRuntime::sleep(Duration::from_secs(2)).await;
             let dead = cluster
                 .all
                 .iter()
@@ -120,7 +122,7 @@ fn transfer_retries_after_target_crashes() {
             cluster.crash(dead).await;
             gap_ms(&mut cluster, leader).await
         });
-        assert!(gap <= 600, "seed {seed}: {gap} ms without a leader");
+        assert!(gap <= ELECTION_MS, "seed {seed}: {gap} ms without a leader");
     }
 }
 
@@ -147,36 +149,4 @@ fn stop_is_bounded_without_live_voters() {
         // The leader does not attempt a transfer to voters that are known to be unresponsive.
         assert!(wait_ms == 0 || took <= 10, "seed {seed}: {took} ms");
     }
-}
-
-/// The test checks the median failover time, because split votes occasionally delay an election.
-#[test]
-fn lease_revocation_speeds_failover_without_deposing_live_leader() {
-    let gap_ms = async |seed| {
-        let (mut cluster, leader) = group_of(seed, 3).await;
-        let term = cluster.group(leader).unwrap().term();
-        for member in &cluster.all {
-            cluster.group(*member).unwrap().revoke_lease(leader).await;
-        }
-        SimRuntime::sleep(Duration::from_secs(5)).await;
-        assert!(
-            cluster
-                .all
-                .iter()
-                .all(|member| cluster.group(*member).unwrap().term() == term),
-            "seed {seed}"
-        );
-        cluster.crash(leader).await;
-        let from = now_ms();
-        wait_for_leader(&cluster, leader).await;
-        now_ms() - from
-    };
-    let mut gaps: Vec<u64> = SEEDS
-        .map(|seed| SimRuntime::with_seed(seed).block_on(gap_ms(seed)))
-        .collect();
-    gaps.sort_unstable();
-    assert!(
-        gaps[gaps.len() / 2] <= Timing::DEFAULT.election_max_ms + 100,
-        "{gaps:?} ms without a leader"
-    );
 }

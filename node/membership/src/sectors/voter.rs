@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use mesh30k_backoff::Backoff;
 use mesh30k_consensus::raft::{
-    Electorate, Group, GroupError, GroupSet, Leadership, LeadershipWatch, OffenceKind, Timing,
+    Electorate, Group, GroupError, GroupSet, Leadership, LeadershipWatch, OffenceKind,
 };
 use mesh30k_ledger::types::{NodeId, SectorId};
 use mesh30k_membership_core::fencing::{FencingToken, generation_of, sector_term};
@@ -61,8 +61,6 @@ pub(super) struct Voter {
     group: Group<RaftRuntime>,
     proposals: Arc<Semaphore>,
     announce: Option<Announce>,
-    /// The leader, if it was connected in the last iteration.
-    connected_leader: Option<u64>,
     /// Allows one membership change at a time.
     changing: Arc<Semaphore>,
     /// The Raft leader and its votes, and the leadership and roster for which they were read.
@@ -92,11 +90,8 @@ pub(super) async fn start(
     stop: CancellationToken,
 ) -> Result<SharedVoterState, GroupError> {
     let voter_state = SharedVoterState::new(sector);
-    let mut config = groups.preset(members::group_of(roster, sector));
+    let config = groups.preset(members::group_of(roster, sector));
     let generation = config.id.generation;
-    if sectors.post().control().is_membership_closed() {
-        config.timing = Timing::DEFAULT;
-    }
     // Only a generation's original voters bootstrap its group. Later voters are added by its
     // existing members.
     let founds = roster
@@ -135,7 +130,6 @@ pub(super) async fn start(
         group,
         proposals: Arc::new(Semaphore::new(PROPOSALS_MAX)),
         announce: None,
-        connected_leader: None,
         changing: Arc::new(Semaphore::new(1)),
         claim: None,
         claim_for: None,
@@ -168,7 +162,6 @@ impl Voter {
         tracing::debug!(group = %self.group.id(), "joined the sector's Raft group");
         let mut leadership = self.group.watch();
         loop {
-            self.watch_leader().await;
             if !self.is_current(&self.sectors.post().roster().load()) {
                 return;
             }
@@ -214,23 +207,6 @@ impl Voter {
         Leadership {
             term: sector_term(self.group.id().generation, leadership.term),
             ..leadership
-        }
-    }
-
-    /// Revokes the Raft leader's lease when the connection to the leader breaks. This detects a
-    /// crash two seconds before the lease would expire.
-    async fn watch_leader(&mut self) {
-        let connected = self
-            .group
-            .leadership()
-            .leader
-            .filter(|leader| self.sectors.post().reaches(NodeId(*leader)));
-        if let (Some(gone), None) = (
-            std::mem::replace(&mut self.connected_leader, connected),
-            connected,
-        ) {
-            tracing::debug!(leader = gone, "lost the Raft leader; revoking its lease");
-            self.group.revoke_lease(gone).await;
         }
     }
 

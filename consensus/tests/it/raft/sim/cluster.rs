@@ -2,7 +2,6 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
-use std::time::Duration;
 
 use mesh30k_consensus::group::{GroupId, MemberId, StoreId};
 use mesh30k_consensus::raft::{
@@ -15,6 +14,7 @@ use parking_lot::Mutex;
 use rand::{Rng, SeedableRng};
 use rand_chacha::ChaCha8Rng;
 
+use super::disk::{DiskLatency, flusher};
 use super::net::Net;
 use crate::raft::keys::electorate;
 use crate::raft::recorder::{History, Keeps, Recorder};
@@ -48,6 +48,7 @@ struct Member {
 
 pub struct Cluster {
     pub net: Net,
+    pub disk_latency: Arc<Mutex<DiskLatency>>,
     pub faults: Faults,
     keeps: Keeps,
     pub all: BTreeSet<MemberId>,
@@ -68,6 +69,7 @@ impl Cluster {
         };
         let mut cluster = Self {
             net: Net::new(seed ^ 0xb05),
+            disk_latency: Arc::default(),
             faults,
             keeps,
             members: all.iter().map(|member| (*member, disk())).collect(),
@@ -90,7 +92,12 @@ impl Cluster {
         }
         member.incarnation += 1;
         let store: Arc<dyn KvStore> = Arc::new(member.disk.open());
-        SimRuntime::spawn(flusher(member.disk.clone(), Arc::clone(&store), seed));
+        SimRuntime::spawn(flusher(
+            member.disk.clone(),
+            Arc::clone(&store),
+            Arc::clone(&self.disk_latency),
+            seed,
+        ));
         let app = Recorder::open(Arc::clone(&store), self.keeps, Arc::clone(&self.history));
         let applied = Arc::clone(&app.applied);
         let transport = self.net.port(me);
@@ -180,24 +187,6 @@ impl Cluster {
                 let first = self.leaders.entry(now.term).or_insert(*member);
                 assert_eq!(first, member, "two leaders in term {}", now.term);
             }
-        }
-    }
-}
-
-/// Simulates disk latency: completes pending syncs after a random delay, until the disk crashes.
-async fn flusher(disk: MemDisk, store: Arc<dyn KvStore>, seed: u64) {
-    let mut rng = ChaCha8Rng::seed_from_u64(seed);
-    while store
-        .get(mesh30k_consensus::storage::Table::Misc, b"")
-        .is_ok()
-    {
-        SimRuntime::sleep(Duration::from_micros(rng.random_range(200..4_000))).await;
-        if disk.pending() > 0
-            && store
-                .get(mesh30k_consensus::storage::Table::Misc, b"")
-                .is_ok()
-        {
-            disk.flush();
         }
     }
 }

@@ -5,6 +5,7 @@
 //! sets the first seed. The panic message includes the failing seed.
 
 pub(crate) mod cluster;
+pub(crate) mod disk;
 #[allow(
     dead_code,
     reason = "shared with node/chain/core/tests/it/faults, which use more of it"
@@ -17,7 +18,7 @@ use scenario::{Outcome, Plan, run};
 
 use crate::raft::recorder::Keeps;
 
-fn seeds() -> std::ops::Range<u64> {
+pub(crate) fn seeds() -> std::ops::Range<u64> {
     let number =
         |name: &str, default| std::env::var(name).map_or(default, |text| text.parse().unwrap());
     let first = number("MESH30K_SIM_FIRST_SEED", 1);

@@ -31,6 +31,8 @@ pub fn now_ms() -> u64 {
 pub struct Conditions {
     pub loss_ppm: u32,
     pub repeat_ppm: u32,
+    /// Share of the messages that TCP must send again, which takes a round trip and 200 ms.
+    pub retransmit_ppm: u32,
     pub delay_us: Range<u64>,
 }
 
@@ -38,7 +40,16 @@ impl Conditions {
     pub const FAIR: Self = Self {
         loss_ppm: 0,
         repeat_ppm: 0,
+        retransmit_ppm: 0,
         delay_us: 100..2_000,
+    };
+
+    /// The slowest links that consensus must tolerate: a round trip of 600 ms, with jitter and 1 %
+    /// packet loss.
+    pub const SLOWEST: Self = Self {
+        retransmit_ppm: 10_000,
+        delay_us: 280_000..320_000,
+        ..Self::FAIR
     };
 }
 
@@ -182,13 +193,17 @@ impl Net {
         let Conditions {
             loss_ppm,
             repeat_ppm,
+            retransmit_ppm,
             delay_us,
         } = state.conditions.clone();
         let mut delay = || way + Duration::from_micros(state.rng.random_range(delay_us.clone()));
-        let first = delay();
+        let mut first = delay();
         let second = delay();
         let lost = state.rng.random_range(0..1_000_000) < loss_ppm;
         let again = state.rng.random_range(0..1_000_000) < repeat_ppm;
+        if state.rng.random_range(0..1_000_000) < retransmit_ppm {
+            first += 2 * second + Duration::from_millis(200);
+        }
         Trip {
             delay: first,
             lost,
