@@ -81,7 +81,9 @@ use super::TrackerConfig;
 use super::mistake::Mistake;
 
 /// Timeout of view 0, in ms. Each later view lasts this much longer than the previous one.
-const VIEW_STEP_MS: u64 = 1_000;
+///
+/// View 0 must outlast a message delay and two fsyncs, or slow validators would dispute each block.
+const VIEW_STEP_MS: u64 = 3_000;
 /// Maximum timeout of a view, in ms.
 const VIEW_MAX_MS: u64 = 60_000;
 /// Interval at which an unchanged stance is sent again, in ms. The message may have been lost.
@@ -403,7 +405,7 @@ impl Agreement {
             return prevote_of(coordinator);
         }
         // Wait until the locks of the previous view are known.
-        if self.elapsed_ms(now) < self.timeout_ms() / 3 {
+        if self.elapsed_ms(now) < self.timeout_ms() / 9 {
             return None;
         }
         let confirmed = self

@@ -32,6 +32,8 @@ const STALL_WARNING_INTERVAL: Duration = Duration::from_secs(60);
 const SIGN_LOG_RETRY_MS: u64 = 15_000;
 /// Maximum time between loop iterations.
 const TICK: Duration = Duration::from_millis(250);
+/// Maximum number of queued notices that one loop iteration reads.
+const NOTICES_PER_TURN_MAX: usize = 256;
 
 /// The state of a validator's event loop.
 pub(crate) struct ValidatorDriver {
@@ -77,11 +79,12 @@ impl ValidatorDriver {
         );
         supervise::spawn_critical("watchdog", watch);
         loop {
-            self.agree();
-            while self.shared.core().has_actions() {
-                self.drain_actions(&watchdog);
-                self.agree();
+            // Notices queue up while a vote is written to disk.
+            for inbound in std::iter::from_fn(|| votes.try_recv()).take(NOTICES_PER_TURN_MAX) {
+                self.on_notice(inbound);
             }
+            self.agree();
+            self.drain_actions(&watchdog);
             if self.shared.core().has_ended() {
                 return Ended::EpochOver;
             }
@@ -158,12 +161,18 @@ impl ValidatorDriver {
         }
     }
 
+    /// Executes the queued actions up to the first vote, so that one loop iteration waits for only
+    /// one vote's fsync.
     fn drain_actions(&mut self, watchdog: &Watchdog) {
         while self.shared.core().has_actions() {
+            // Any action may let the agreement advance.
+            self.woken.notify_one();
             watchdog.mark(clock::monotonic());
+
             // Recording a vote blocks on disk I/O, so let other tasks move to another thread.
             let effect = tokio::task::block_in_place(|| self.validator.next_effect());
             match effect {
+                Ok(Some(vote @ Effect::SendVote(_))) => return self.perform(vote),
                 Ok(Some(effect)) => self.perform(effect),
                 Ok(None) => return,
                 Err(error) => super::stop_process(&error),

@@ -245,7 +245,7 @@ fn quorum_decides_although_restarted_validators_skip_view_0() {
         all.iter_mut()
             .take(restarted)
             .for_each(Agreement::skip_view_0);
-        for now_ms in (0..6_000).step_by(usize::try_from(TICK_MS).unwrap()) {
+        for now_ms in (0..12_000).step_by(usize::try_from(TICK_MS).unwrap()) {
             let stances = all.each_ref().map(|one| one.stance().clone());
             for one in &mut all {
                 for (from, stance) in (1..).zip(&stances) {

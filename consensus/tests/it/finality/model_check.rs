@@ -213,7 +213,7 @@ impl AgreementModel {
             }
             Event::OwnTurn(block) => {
                 start_timer(&mut agreement);
-                let half_timeout_ms = u64::from(view + 1) * 500;
+                let half_timeout_ms = u64::from(view + 1) * 1_500;
                 agreement.step(TimeMs(half_timeout_ms), &[block], None);
             }
             Event::Timeout => {
@@ -539,7 +539,7 @@ fn model_covers_steps_with_arbitrary_input() {
         let mut agreements = nodes.map(|node| Agreement::new(&model.config, node, height));
         let mut state = State::default();
         let mut sent: Vec<(NodeId, Stance)> = Vec::new();
-        for now_ms in (0..10_000).step_by(100) {
+        for now_ms in (0..30_000).step_by(300) {
             let index = rng.random_range(0..HONEST);
             let agreement = &mut agreements[index];
             for (from, stance) in sent.iter().filter(|_| rng.random_bool(0.3)) {

@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 
 use mesh30k_backoff::Backoff;
 use mesh30k_consensus::finality::proposer::IDLE_BLOCK_MS;
-use mesh30k_consensus::raft::OffenceKind;
+use mesh30k_consensus::raft::{OffenceKind, Timing};
 use mesh30k_ledger::types::{Height, NodeId, TimeMs, TxId};
 
 /// Interval between censorship checks, in ms.
@@ -19,12 +19,14 @@ pub const CHECK_INTERVAL_MS: u64 = 1_000;
 /// CPU, the leader may be too.
 const LATE_MS: u64 = CHECK_INTERVAL_MS + CHECK_INTERVAL_MS / 2;
 /// Censorship timeout in ms. A validator complains once the leader has caused this much delay.
-/// Equals the idle block interval.
-pub const CENSORSHIP_TIMEOUT_MS: u64 = 5_000;
+///
+/// On the slowest supported links and disks, a transaction can wait 3 s for the block before its
+/// own, 1 s for the leader's sign log, and 3 s for its own block.
+pub const CENSORSHIP_TIMEOUT_MS: u64 = 8_000;
 /// The timeout doubles with each suspension, so that an overload does not get one leader after
 /// another suspended.
 const TIMEOUT_BACKOFF: Backoff =
-    Backoff::from_millis(CENSORSHIP_TIMEOUT_MS, 16 * CENSORSHIP_TIMEOUT_MS);
+    Backoff::from_millis(CENSORSHIP_TIMEOUT_MS, 10 * CENSORSHIP_TIMEOUT_MS);
 /// The censorship timeout resets after this many ms without a suspension. A debt expires after the
 /// same time.
 const BACKOFF_RESET_MS: u64 = 300_000;
@@ -34,9 +36,9 @@ const BLOCK_AGE_MAX_MS: u64 = crate::block_time::MAX_ORDER_AHEAD_MS;
 /// This validator is catching up if the age of stale blocks falls by this many ms. Block time then
 /// gains on the clock, which a backdating leader cannot keep up.
 const CATCH_UP_MS: u64 = 500;
-/// Number of consecutive checks in which a majority must have left the leader. They span the
-/// censorship timeout, so the complaints and pre-votes from before a partition healed have expired.
-const DESERTED_CHECKS: u64 = CENSORSHIP_TIMEOUT_MS / CHECK_INTERVAL_MS + 1;
+/// Number of consecutive checks in which a majority must have left the leader. They span two
+/// election timeouts, so the complaints and pre-votes from before a partition healed have expired.
+const DESERTED_CHECKS: u64 = 2 * Timing::DEFAULT.election_timeout_ms / CHECK_INTERVAL_MS + 1;
 /// Maximum number of transactions tracked at once.
 pub(crate) const WATCHED_MAX: usize = 256;
 
@@ -77,6 +79,9 @@ struct Tenure {
     leader: Option<NodeId>,
     waited_ms: BTreeMap<TxId, u64>,
     since_block_ms: u64,
+    /// Time since the leader was last heard, up to one election timeout. It counts once the leader
+    /// is heard again, so a crash costs nothing, and rare heartbeats gain nothing.
+    silent_ms: u64,
     /// The block that waits for the leader's vote, and for how long it has waited.
     withheld: Option<(Height, u64)>,
     /// Time when the current streak of stale blocks began, and the age of its first block. If the
@@ -216,8 +221,12 @@ impl CensorshipDetector {
         self.saw_room = false;
         self.saw_none = false;
         let is_current = !std::mem::take(&mut self.is_catching_up) && passed_ms < LATE_MS;
-        let led_ms = if is_current && is_same_leader && is_heard {
-            passed_ms
+        if is_current && is_same_leader {
+            self.tenure.silent_ms =
+                (self.tenure.silent_ms + passed_ms).min(Timing::DEFAULT.election_timeout_ms);
+        }
+        let led_ms = if is_heard {
+            std::mem::take(&mut self.tenure.silent_ms)
         } else {
             0
         };
@@ -260,8 +269,9 @@ impl CensorshipDetector {
 
     fn accusation(&self) -> Option<(NodeId, OffenceKind)> {
         let leader = self.tenure.leader?;
+        // Slow replication makes blocks stale too, so they do not show a wrong timestamp.
         if self.tenure.lags {
-            return Some((leader, OffenceKind::InvalidEntry));
+            return Some((leader, OffenceKind::Stalled));
         }
         let (delay_ms, kind) = self.tenure.delay();
         let (debt_ms, debt_kind) = self

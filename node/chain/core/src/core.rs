@@ -456,9 +456,20 @@ impl Core {
                 vote @ ChainAction::SignAndSendVote { .. } if self.is_read_only => {
                     self.held.push_back(vote)
                 }
+                ChainAction::SignAndSendVote { vote } if self.is_superseded(vote.height) => {}
                 action => return Some(action),
             }
         }
+    }
+
+    /// Returns whether `height` is final and a later vote is waiting. Each vote takes an fsync, so
+    /// a validator with a slow disk can keep up with the others only if it skips such votes.
+    fn is_superseded(&self, height: Height) -> bool {
+        height <= self.tracker.tip().height
+            && self
+                .actions
+                .iter()
+                .any(|action| matches!(action, ChainAction::SignAndSendVote { .. }))
     }
 
     /// Commits the lowest non-final block to the final state.

@@ -12,9 +12,11 @@ use openraft::type_config::{AsyncRuntime, TypeConfigExt};
 /// A leader is stalled if its event loop does not run for this long. An idle loop runs four times
 /// per second.
 ///
+/// The longest step is a rotation of the sign log, with three fsyncs of up to 1 s.
+///
 /// The timeout doubles after each leadership transfer. Otherwise slow validators would keep passing
 /// leadership to each other.
-const STALL_TIMEOUT: Backoff = Backoff::from_millis(1_000, 16_000);
+const STALL_TIMEOUT: Backoff = Backoff::from_millis(4_000, 16_000);
 /// The stall timeout resets after this many ms without a leadership transfer.
 const BACKOFF_RESET_MS: u64 = 300_000;
 /// Interval between checks.

@@ -30,7 +30,7 @@ use intruder::{HONEST, Intruder, OFFENDER};
 
 const OBSERVER: u32 = 5;
 /// Time from the start of an attack until payments must be final again.
-const RECOVERY_MAX: Duration = Duration::from_secs(15);
+const RECOVERY_MAX: Duration = Duration::from_secs(20);
 /// A payment that takes longer counts as an outage.
 const OUTAGE: Duration = Duration::from_secs(3);
 /// Duration of an attack in `make soak`.

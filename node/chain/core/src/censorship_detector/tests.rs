@@ -110,24 +110,26 @@ fn step() -> impl Strategy<Value = Step> {
 /// Reference model: returns how long a transaction has been censored as of the last step. Time
 /// counts only while the leader could have included the transaction.
 fn left_out_ms(steps: &[Step], transaction: usize) -> i64 {
-    let without_a_gap = steps
-        .iter()
-        .rev()
-        .take_while(|step| step.left_out[transaction])
-        .collect::<Vec<_>>();
-    // The step in which the transaction first appeared does not count.
-    let waited = &without_a_gap[..without_a_gap.len().saturating_sub(1)];
-    let is_the_leaders = |step: &&&Step| {
-        step.is_heard
-            && step.is_free
-            && (step.blocks.is_empty() || step.blocks.iter().any(|had_room| *had_room))
-    };
-    waited
-        .iter()
-        .filter(is_the_leaders)
-        .map(|step| step.clock_ms)
-        .filter(|ms| (0..1_500).contains(ms))
-        .sum()
+    let mut waited_ms = None;
+    let mut silent_ms = 0;
+    for step in steps {
+        if (0..1_500).contains(&step.clock_ms) {
+            silent_ms += step.clock_ms;
+        }
+        let had_room = step.blocks.is_empty() || step.blocks.contains(&true);
+        let is_the_leaders = step.is_heard && step.is_free && had_room;
+        waited_ms = match waited_ms {
+            _ if !step.left_out[transaction] => None,
+            // The step in which the transaction first appeared does not count.
+            None => Some(0),
+            Some(ms) if is_the_leaders => Some(ms + silent_ms.min(3_000)),
+            unchanged => unchanged,
+        };
+        if step.is_heard {
+            silent_ms = 0;
+        }
+    }
+    waited_ms.unwrap_or(0)
 }
 
 proptest! {
@@ -153,11 +155,11 @@ proptest! {
 fn leader_without_blocks_is_accused_of_stalling() {
     assert_eq!(
         Follower::default().until_accused(false, Some(id(1))),
-        (5, OffenceKind::Stalled)
+        (8, OffenceKind::Stalled)
     );
     assert_eq!(
         Follower::default().until_accused(false, None),
-        (10, OffenceKind::Stalled),
+        (13, OffenceKind::Stalled),
         "idle blocks are due"
     );
 }
@@ -165,7 +167,7 @@ fn leader_without_blocks_is_accused_of_stalling() {
 #[test]
 fn timeout_doubles_per_suspension_and_resets() {
     let mut follower = Follower::default();
-    for seconds in [5, 10, 20, 40, 80, 80, 80] {
+    for seconds in [8, 16, 32, 64, 80, 80] {
         assert_eq!(
             follower.until_accused(true, Some(id(1))),
             (seconds, OffenceKind::Censored)
@@ -173,7 +175,7 @@ fn timeout_doubles_per_suspension_and_resets() {
         follower.detector.on_suspension(LEADER);
     }
     follower.recover(BACKOFF_RESET_MS / SECOND);
-    assert_eq!(follower.until_accused(true, Some(id(1))).0, 5);
+    assert_eq!(follower.until_accused(true, Some(id(1))).0, 8);
 }
 
 #[test]
@@ -186,12 +188,12 @@ fn elections_do_not_clear_delay() {
     let accusations: Vec<_> = leaders
         .map(|leader| follower.check(leader, Some(id(1))))
         .collect();
-    assert_eq!(accusations.iter().position(Option::is_some), Some(7));
+    assert_eq!(accusations.iter().position(Option::is_some), Some(12));
 }
 
 #[test]
 fn delay_of_short_tenures_adds_up_until_it_expires() {
-    for (pause_s, seconds) in [(10, 2), (BACKOFF_RESET_MS / SECOND + 1, 5)] {
+    for (pause_s, seconds) in [(10, 5), (BACKOFF_RESET_MS / SECOND + 1, 8)] {
         let mut follower = Follower::default();
         for _ in 0..=3 {
             assert_eq!(follower.check(Some(LEADER), Some(id(1))), None);
@@ -205,7 +207,7 @@ fn delay_of_short_tenures_adds_up_until_it_expires() {
 fn postdated_block_is_charged_to_its_proposer() {
     let mut follower = Follower::default();
     follower.detector.on_block(BlockConduct {
-        vote_delay_ms: 7 * SECOND,
+        vote_delay_ms: 8 * SECOND,
         ..block()
     });
     follower.recover(3);
@@ -239,7 +241,7 @@ fn persistently_stale_blocks_trigger_complaint() {
     // An idle chain produces a block every five seconds.
     let complained =
         (4..30).find(|second| check(*second, if second % 5 == 0 { &[11] } else { &[] }));
-    assert_eq!(complained, Some(10));
+    assert_eq!(complained, Some(15));
     assert!(!check(30, &[0]), "it is in time again");
 }
 
@@ -260,7 +262,7 @@ fn leader_is_accused_once_one_block_has_waited_for_its_vote() {
     };
     assert_eq!(
         accused_after(|_| Height(7)),
-        Some((5, (LEADER, OffenceKind::Stalled)))
+        Some((8, (LEADER, OffenceKind::Stalled)))
     );
     assert_eq!(
         accused_after(Height),
@@ -289,12 +291,12 @@ fn validator_that_catches_up_does_not_complain() {
     );
     assert_eq!(
         complained(|second| 100 * SECOND - second, None),
-        Some(6),
+        Some(9),
         "block time barely gains"
     );
     assert_eq!(
         complained(|second| (101 - second % 2) * SECOND, None),
-        Some(6),
+        Some(9),
         "block time only oscillates"
     );
 }
@@ -304,6 +306,6 @@ fn desertion_must_last_without_interruption() {
     let mut detector = CensorshipDetector::default();
     assert_eq!(
         (0..20).find(|check| detector.stays_deserted(*check != 4)),
-        Some(10)
+        Some(11)
     );
 }

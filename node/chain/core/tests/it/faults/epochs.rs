@@ -21,11 +21,8 @@ const SEEDS: u64 = 24;
 
 const fn plan() -> Plan {
     Plan {
-        lying_disks: false,
-        hour_ahead: false,
         takes_seat: true,
-        intrusion: None,
-        plant: None,
+        ..Plan::HEALTHY
     }
 }
 

@@ -73,13 +73,7 @@ impl Mesh {
         let genesis = Genesis::private(chain, time, founder, regions);
         let context = genesis.context();
         let invitation = key("invitation", 0);
-        let plan = Plan {
-            lying_disks: false,
-            hour_ahead: false,
-            takes_seat: false,
-            intrusion: None,
-            plant: None,
-        };
+        let plan = Plan::HEALTHY;
         let world = World::of(seed, plan, genesis, MEMBERS).await;
         let scene = Scene {
             world,

@@ -15,10 +15,10 @@ const STALL_MS: u64 = 30_000;
 /// Interval between payments. The load is open-loop, which avoids coordinated omission.
 const PAY_EVERY_MS: u64 = 100;
 const CHECK_INTERVAL: std::time::Duration = std::time::Duration::from_millis(10);
-/// Maximum p99 payment latency on the other nodes.
-const P99_MS: u64 = 2_000;
+/// Maximum p99 payment latency on the other nodes: the watchdog's timeout, and one second.
+const P99_MS: u64 = 5_000;
 
-fn payment(scene: &Scene, nonce: u64) -> SignedTransaction {
+pub fn payment(scene: &Scene, nonce: u64) -> SignedTransaction {
     // No other client uses this account.
     let payer = key("voter", 0);
     let to = account_of(&key("host", 1));
@@ -76,13 +76,7 @@ async fn waits_at(scene: &Scene, nodes: &[NodeId]) -> Vec<u64> {
 #[test]
 fn stalled_leader_steps_down_without_data_loss() {
     each_seed(|seed| async move {
-        let plan = Plan {
-            lying_disks: false,
-            hour_ahead: false,
-            takes_seat: false,
-            intrusion: None,
-            plant: None,
-        };
+        let plan = Plan::HEALTHY;
         let scene = Scene::with(seed, plan).await;
         let stalled = scene.leader;
         let others: Vec<NodeId> = scene

@@ -20,11 +20,11 @@ use super::sim::now_ms;
 use super::sim::scene::Scene;
 
 /// Time from the start of an attack until payments must be final again, in virtual ms.
-const RECOVERY_MAX_MS: u64 = 15_000;
+const RECOVERY_MAX_MS: u64 = 20_000;
 /// A longer time without a final payment counts as an outage, in virtual ms.
 const OUTAGE_MS: u64 = 2_000;
-/// The leader's lease, one election timeout, and time for the next payment, in virtual ms.
-const FAILOVER_MS: u64 = 2 * Timing::DEFAULT.election_max_ms + 800;
+/// The election timeout, its random delay, and time for the next payment, in virtual ms.
+const FAILOVER_MS: u64 = Timing::DEFAULT.election_timeout_ms + 1_800;
 
 /// A network under attack.
 pub struct Siege {
@@ -122,7 +122,7 @@ fn assert_withstands_for(seed: u64, takeover: Takeover, abuse: Abuse, watch_ms: 
 
 /// For attacks that followers notice only by measuring the delay.
 fn assert_withstands(takeover: Takeover, abuse: Abuse) {
-    assert_withstands_for(1, takeover, abuse, 12_000);
+    assert_withstands_for(1, takeover, abuse, 17_000);
 }
 
 /// For attacks that followers refuse at once. They may cost one failover.
@@ -159,7 +159,8 @@ fn new_terms_do_not_reset_complaints() {
 
 #[test]
 fn candidate_that_never_leads_cannot_block_elections() {
-    assert_refuses(Takeover::Election, Abuse::Vanish);
+    // The rate limit allows it three elections.
+    assert_withstands_for(1, Takeover::Election, Abuse::Vanish, 3 * FAILOVER_MS);
 }
 
 #[test]
@@ -178,7 +179,9 @@ fn leader_cannot_stay_by_reaching_one_follower() {
         let Siege {
             scene, offender, ..
         } = Siege::start(1, Takeover::Election, Abuse::Divide).await;
-        scene.attack().await;
+        // Only one follower suspends the attacker, so it can still win four more elections: the
+        // three of its burst, and one that the rate limit refills meanwhile.
+        SimRuntime::sleep(Duration::from_millis(4 * FAILOVER_MS)).await;
         scene.goes_on().await;
         for node in scene.honest() {
             let offences = scene.world.common.process(node).unwrap().group.offences();

@@ -1,18 +1,13 @@
 //! The agreement messages of a simulated validator, mirroring the node's event loop.
 
-use mesh30k_chain_core::{AgreementMessage, Validator};
+use mesh30k_chain_core::AgreementMessage;
 use mesh30k_ledger::types::{BlockId, Height, NodeId};
 
 use super::process::Process;
-use super::sign_file::SimFile;
 
 impl Process {
-    /// Executes the queued actions, advances the agreement and casts the votes that it permits.
-    /// Returns `false` on a storage failure.
-    pub fn agree(&self, validator: &mut Validator<SimFile>) -> bool {
-        if !self.drain_actions(validator) {
-            return false;
-        }
+    /// Advances the agreement and sends its messages. Returns `false` on a storage failure.
+    pub fn agree(&self) -> bool {
         let Ok(messages) = self.shared.agree() else {
             return false;
         };
@@ -29,7 +24,7 @@ impl Process {
                 } => self.ask_for_candidate(from, height, block),
             }
         }
-        self.drain_actions(validator)
+        true
     }
 
     fn ask_for_candidate(&self, from: NodeId, height: Height, id: BlockId) {

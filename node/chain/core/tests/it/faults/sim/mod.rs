@@ -10,6 +10,8 @@ pub mod censorship;
 pub mod checks;
 pub mod client;
 pub mod clock;
+#[path = "../../../../../../../consensus/tests/it/raft/sim/disk.rs"]
+pub mod disk;
 pub mod genesis;
 pub mod intrusion;
 pub mod linear;
@@ -31,6 +33,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use mesh30k_consensus::raft::Timing;
 use openraft::type_config::AsyncRuntime;
 use openraft_rt_sim::SimRuntime;
 use parking_lot::Mutex;
@@ -43,9 +46,9 @@ use plant::InjectedBug;
 use world::{ACCOUNTS, World};
 
 /// Number of fault-injection steps.
-const STEPS: u64 = 160;
+const STEPS: u64 = 120;
 /// Time between two chances of a fault. Many faults must outlast an election timeout.
-const STEP: Duration = Duration::from_millis(100);
+const STEP: Duration = Duration::from_millis(150);
 /// Time within which the network must recover after all faults are removed, in virtual ms.
 pub const SETTLE_MS: u64 = 30_000;
 
@@ -77,9 +80,19 @@ pub struct Plan {
     /// That validator's own process keeps running.
     pub intrusion: Option<(Takeover, Abuse)>,
     pub plant: Option<InjectedBug>,
+    pub timing: Timing,
 }
 
 impl Plan {
+    pub const HEALTHY: Self = Self {
+        lying_disks: false,
+        hour_ahead: false,
+        takes_seat: false,
+        intrusion: None,
+        plant: None,
+        timing: Timing::DEFAULT,
+    };
+
     /// Returns the plan for a seed. One seed in eight has disks that lose fsynced data, one in
     /// sixteen has clock jumps of an hour, one in four removes a validator, and one in four has an
     /// attacker.
@@ -94,7 +107,7 @@ impl Plan {
             hour_ahead: seed % 16 == 3,
             takes_seat: seed % 4 == 1,
             intrusion,
-            plant: None,
+            ..Self::HEALTHY
         }
     }
 

@@ -18,7 +18,7 @@ use mesh30k_consensus::finality::{
     ChainTracker, FinalTip, Proposer, SignLog, SignLogExpectation, TrackerConfig, VoteAnswer,
 };
 use mesh30k_consensus::group::GroupId;
-use mesh30k_consensus::raft::{Electorate, Group, GroupSet};
+use mesh30k_consensus::raft::{Electorate, Group, GroupSet, Timing};
 use mesh30k_consensus::storage::KvStore;
 use mesh30k_ledger::codec::{decode, encode};
 use mesh30k_ledger::execute::{assess, count_signed, urgency};
@@ -32,6 +32,7 @@ use openraft_rt_sim::SimRuntime;
 use parking_lot::Mutex;
 
 use super::clock::Clock;
+use super::disk::{DiskLatency, wait_for_fsync};
 use super::genesis::validator_key;
 use super::net::Net;
 use super::oracle::Oracle;
@@ -53,7 +54,7 @@ pub struct Process {
     pub clock: Clock,
     /// Set when the process has ended by a crash or a storage failure.
     pub ended: Arc<AtomicBool>,
-    stalled_until: Arc<Mutex<u64>>,
+    disk_latency: Arc<Mutex<DiskLatency>>,
     woken: Arc<AtomicBool>,
     pub common: Common,
 }
@@ -126,8 +127,9 @@ pub struct Machine {
     pub ink: SimFile,
     pub clock: Clock,
     pub set: GroupSet<SimRuntime>,
-    pub stalled_until: Arc<Mutex<u64>>,
+    pub disk_latency: Arc<Mutex<DiskLatency>>,
     pub durability: mesh30k_consensus::raft::Durability,
+    pub timing: Timing,
 }
 
 impl Process {
@@ -139,8 +141,9 @@ impl Process {
             ink,
             clock,
             set,
-            stalled_until,
+            disk_latency,
             durability,
+            timing,
         } = machine;
         let store = LedgerStore::new(kv);
         let (core, sign_log) = open(me, &store, ink, &clock, &common)?;
@@ -170,6 +173,7 @@ impl Process {
         };
         let mut config = set.preset(GroupId::global(epoch.0, round.0));
         config.durability = durability;
+        config.timing = timing;
         config.retention = common.retention;
         let seats = query::validator_set(&store).map_err(failed)?;
         let members: BTreeSet<u64> = seats.0.iter().map(|seat| seat.node.0).collect();
@@ -202,7 +206,7 @@ impl Process {
             set,
             clock,
             ended,
-            stalled_until,
+            disk_latency,
             woken,
             common,
         };
@@ -244,7 +248,7 @@ impl Process {
         while self.is_up() {
             SimRuntime::sleep(Duration::from_millis(1)).await;
             // Recording a vote blocks the loop while the disk stalls.
-            if *self.stalled_until.lock() > now_ms() {
+            if self.disk_latency.lock().stalled_until_ms > now_ms() {
                 continue;
             }
             watchdog.mark(TimeMs(now_ms()));
@@ -271,8 +275,9 @@ impl Process {
                 self.ask_for_blocks(wanted);
             }
             self.shared.core().push(|tracker| tracker.tick(now));
-            if !self.agree(&mut validator)
-                || !self.propose(&mut validator)
+            if !self.agree()
+                || !self.drain_actions(&mut validator).await
+                || !self.propose(&mut validator).await
                 || !self.check_leader(&validator)
             {
                 self.ended.store(true, Ordering::Relaxed);
@@ -286,14 +291,22 @@ impl Process {
         }
     }
 
-    /// Executes all queued actions. Returns `false` on a storage failure.
-    pub(super) fn drain_actions(&self, validator: &mut Validator<SimFile>) -> bool {
+    /// Executes the queued actions up to the first vote. Returns `false` on a storage failure or a
+    /// crash.
+    async fn drain_actions(&self, validator: &mut Validator<SimFile>) -> bool {
         loop {
-            match validator.next_effect() {
-                Ok(Some(effect)) => self.perform(effect),
+            let effect = match validator.next_effect() {
+                Ok(Some(effect)) => effect,
                 Ok(None) => return true,
                 Err(_) => return false,
+            };
+            self.shared.wake();
+            if let Effect::SendVote(_) = effect {
+                wait_for_fsync(&self.disk_latency).await;
+                self.perform(effect);
+                return self.is_up();
             }
+            self.perform(effect);
         }
     }
 
@@ -440,7 +453,7 @@ impl Process {
     }
 
     /// Proposes a block if one is due. Returns `false` on a storage failure.
-    fn propose(&self, validator: &mut Validator<SimFile>) -> bool {
+    async fn propose(&self, validator: &mut Validator<SimFile>) -> bool {
         if !self.group.is_leader() || malice::is_idle(self) {
             return true;
         }
@@ -448,6 +461,7 @@ impl Process {
         let term = self.group.term();
         if validator.is_new_leader(term) {
             validator.record_leadership(term);
+            wait_for_fsync(&self.disk_latency).await;
         }
         match validator.propose(term, &self.pool, &self.common.signatures) {
             Ok(Proposal::Block(block)) => {

@@ -38,17 +38,17 @@ impl Scene {
             seed,
             Plan {
                 lying_disks: true,
-                hour_ahead: false,
-                takes_seat: false,
-                intrusion: None,
-                plant: None,
+                ..Plan::HEALTHY
             },
         )
         .await
     }
 
     pub async fn with(seed: u64, plan: Plan) -> Self {
-        let world = World::start(seed, plan).await;
+        Self::of(seed, World::start(seed, plan).await).await
+    }
+
+    pub async fn of(seed: u64, world: World) -> Self {
         let logs = Arc::new(Mutex::new(Logs::default()));
         let closing = Closing::default();
         for n in 0..ACCOUNTS {

@@ -19,6 +19,7 @@ use rand::{Rng, SeedableRng};
 use rand_chacha::ChaCha8Rng;
 
 use super::clock::Clock;
+use super::disk::{DiskLatency, flusher};
 use super::malice::Attack;
 use super::net::Net;
 use super::observer::{Feed, Follower, OBSERVER};
@@ -116,7 +117,7 @@ pub(super) struct Host {
     pub(super) ink: MemorySignFile,
     clock: Clock,
     incarnation: u64,
-    stalled_until: Arc<Mutex<u64>>,
+    disk_latency: Arc<Mutex<DiskLatency>>,
     /// Whether the disk is corrupted. Such a node may fail to start or return wrong data.
     decayed: bool,
     pub(super) refuses: bool,
@@ -165,7 +166,7 @@ impl World {
             ink: MemorySignFile::new(),
             clock: Clock::default(),
             incarnation: 0,
-            stalled_until: Arc::default(),
+            disk_latency: Arc::default(),
             decayed: false,
             refuses: false,
         };
@@ -226,7 +227,7 @@ impl World {
         SimRuntime::spawn(flusher(
             host.disk.clone(),
             Arc::clone(&kv),
-            Arc::clone(&host.stalled_until),
+            Arc::clone(&host.disk_latency),
             seed,
         ));
         let set = GroupSet::new(GroupSetConfig {
@@ -245,15 +246,16 @@ impl World {
             _ => Durability::Synced,
         };
         let clock = host.clock.clone();
-        let stalled_until = Arc::clone(&host.stalled_until);
+        let disk_latency = Arc::clone(&host.disk_latency);
         let machine = Machine {
             me,
             kv,
             ink,
             clock,
             set: set.clone(),
-            stalled_until,
+            disk_latency,
             durability,
+            timing: self.plan.timing,
         };
         match Process::start(machine, self.common.clone()).await {
             Ok(process) => {
@@ -396,6 +398,7 @@ impl World {
             loss_ppm: self.rng.random_range(0..200_000),
             repeat_ppm: self.rng.random_range(0..200_000),
             delay_us: 100..most,
+            ..super::net::Conditions::FAIR
         };
         self.count("weather");
         self.tell(format!(
@@ -512,7 +515,12 @@ impl World {
     /// Stalls a disk for `ms` milliseconds.
     pub fn stall(&self, node: NodeId, ms: u64) {
         self.tell(format!("the disk of {node} stalls for {ms} ms"));
-        *self.hosts[&node].stalled_until.lock() = now_ms() + ms;
+        self.hosts[&node].disk_latency.lock().stalled_until_ms = now_ms() + ms;
+    }
+
+    /// Sets the time that each fsync of a disk takes.
+    pub fn slow_down(&self, node: NodeId, fsync: Duration) {
+        self.hosts[&node].disk_latency.lock().fsync = fsync;
     }
 
     /// Sets whether all disks acknowledge fsync without persisting the data.
@@ -540,29 +548,11 @@ impl World {
         for host in self.hosts.values() {
             host.clock.set_error_ms(0);
             host.disk.fill(false);
-            *host.stalled_until.lock() = 0;
+            *host.disk_latency.lock() = DiskLatency::default();
         }
         self.sweep().await;
         for node in self.nodes() {
             self.restart(node).await;
-        }
-    }
-}
-
-/// Simulates fsync latency: flushes pending writes after a short random delay, until the disk
-/// crashes.
-async fn flusher(
-    disk: MemDisk,
-    store: Arc<dyn KvStore>,
-    stalled_until: Arc<Mutex<u64>>,
-    seed: u64,
-) {
-    let mut rng = ChaCha8Rng::seed_from_u64(seed);
-    while store.get(Table::Misc, b"").is_ok() {
-        SimRuntime::sleep(Duration::from_micros(rng.random_range(200..4_000))).await;
-        let stalled = *stalled_until.lock() > now_ms();
-        if !stalled && disk.pending() > 0 && store.get(Table::Misc, b"").is_ok() {
-            disk.flush();
         }
     }
 }
