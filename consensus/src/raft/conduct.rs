@@ -69,8 +69,8 @@ impl fmt::Display for OffenceKind {
             Self::UnprovenTerm => "claimed a term or leadership without a majority of signed votes",
             Self::InvalidMembership => "sent a membership that the ledger has not named",
             Self::InvalidFrame => "sent a Raft message that the protocol does not allow",
-            Self::Stalled => "made no progress as leader",
-            Self::Censored => "censored valid transactions",
+            Self::Stalled => "was too slow as leader",
+            Self::Censored => "left valid transactions waiting as leader",
             Self::InvalidEntry => "proposed an invalid entry",
             Self::Jailed => "is jailed",
         })

@@ -1,26 +1,42 @@
 //! Group commit: a background thread makes many pending writes durable with one fsync.
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::sync::Arc;
 use std::sync::mpsc::{Receiver, SyncSender, sync_channel};
 use std::thread::JoinHandle;
+use std::time::{Duration, Instant};
 
-use crate::storage::{DurableCallback, FatalHandler, StoreError};
+use parking_lot::Mutex;
+
+use crate::storage::{DurableCallback, FatalHandler, StoreError, SyncTime};
 
 /// Maximum number of writes waiting for an fsync. Further writers block until the queue drains.
 const QUEUE_LEN: usize = 4096;
+/// An older fsync says nothing about the disk's current speed.
+const RECENT: Duration = Duration::from_secs(300);
 
 /// Queues durability callbacks and completes all pending ones with a single sync.
 pub(crate) struct Flusher {
     queue: Option<SyncSender<DurableCallback>>,
     thread: Option<JoinHandle<()>>,
+    timer: Arc<Mutex<SyncTimer>>,
 }
 
 impl Flusher {
     /// Starts the thread. `sync` must make everything written so far durable.
     pub(crate) fn spawn(
-        sync: impl FnMut() -> Result<(), StoreError> + Send + 'static,
+        mut sync: impl FnMut() -> Result<(), StoreError> + Send + 'static,
         fatal: FatalHandler,
     ) -> Result<Self, StoreError> {
+        let timer = Arc::new(Mutex::new(SyncTimer::default()));
+        let timed = Arc::clone(&timer);
+        let sync = move || {
+            timed.lock().running_since = Some(now());
+            let outcome = sync();
+            timed.lock().stop(now());
+            outcome
+        };
+
         let (queue, callbacks) = sync_channel(QUEUE_LEN);
         let thread = std::thread::Builder::new()
             .name("wal-flusher".into())
@@ -41,7 +57,12 @@ impl Flusher {
         Ok(Self {
             queue: Some(queue),
             thread: Some(thread),
+            timer,
         })
+    }
+
+    pub(crate) fn sync_time(&self) -> SyncTime {
+        self.timer.lock().read(now())
     }
 
     /// Queues a callback. The corresponding write must already have been submitted to the store.
@@ -67,6 +88,38 @@ impl Drop for Flusher {
             }
         }
     }
+}
+
+#[derive(Default)]
+struct SyncTimer {
+    running_since: Option<Instant>,
+    /// The start and the end of the last fsyncs.
+    last: [Option<(Instant, Instant)>; 3],
+}
+
+impl SyncTimer {
+    fn stop(&mut self, now: Instant) {
+        self.last.rotate_right(1);
+        self.last[0] = self.running_since.take().map(|start| (start, now));
+    }
+
+    fn read(&self, now: Instant) -> SyncTime {
+        let durations = self.last.map(|sync| match sync {
+            Some((start, end)) if now - end < RECENT => end - start,
+            _ => Duration::ZERO,
+        });
+        SyncTime {
+            recent: durations.into_iter().min().unwrap_or_default(),
+            running: self
+                .running_since
+                .map_or(Duration::ZERO, |start| now - start),
+        }
+    }
+}
+
+#[expect(clippy::disallowed_methods, reason = "this thread times a real disk")]
+fn now() -> Instant {
+    Instant::now()
 }
 
 fn run(
@@ -103,11 +156,26 @@ fn run(
 
 #[cfg(test)]
 mod tests {
-    use std::sync::Arc;
     use std::sync::atomic::{AtomicUsize, Ordering};
 
     use super::*;
     use crate::storage::abort_on_fatal;
+
+    #[test]
+    fn timer_reports_only_lasting_and_recent_slowness() {
+        let second = Duration::from_secs(1);
+        let mut timer = SyncTimer::default();
+        let mut at = now();
+        for (took_s, recent_s) in [(9, 0), (1, 0), (2, 1)] {
+            timer.running_since = Some(at);
+            at += second * took_s;
+            assert_eq!(timer.read(at).running, second * took_s);
+
+            timer.stop(at);
+            assert_eq!(timer.read(at).recent, second * recent_s);
+        }
+        assert_eq!(timer.read(at + RECENT), SyncTime::default());
+    }
 
     #[test]
     fn one_sync_completes_all_pending_writes() {
@@ -140,6 +208,7 @@ mod tests {
             "in order, all well"
         );
         assert!(syncs.load(Ordering::SeqCst) <= 2);
+        assert_eq!(flusher.sync_time().running, Duration::ZERO);
     }
 
     #[test]

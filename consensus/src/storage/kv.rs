@@ -1,5 +1,7 @@
 //! The key-value store interface.
 
+use std::time::Duration;
+
 use serde::{Deserialize, Serialize};
 
 use crate::storage::{StoreError, WriteBatch};
@@ -128,6 +130,11 @@ pub trait KvStore: Send + Sync + 'static {
         self.write_durable(&WriteBatch::new(), done);
     }
 
+    /// Returns how long this store's fsyncs take. Never waits for the disk.
+    fn sync_time(&self) -> SyncTime {
+        SyncTime::default()
+    }
+
     /// Returns the entries whose key starts with `prefix` and is at least `from`. Pass the prefix
     /// as `from` to scan from the start.
     fn scan_prefix(
@@ -140,6 +147,16 @@ pub trait KvStore: Send + Sync + 'static {
         let start = if from > prefix { from } else { prefix };
         self.scan(table, start, prefix_end(prefix).as_deref(), limit)
     }
+}
+
+/// The measured duration of a store's fsyncs.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct SyncTime {
+    /// The fastest of the last three fsyncs, so that one outlier does not count. Zero unless all
+    /// three are recent.
+    pub recent: Duration,
+    /// Time for which the current fsync has been running. Zero if there is none.
+    pub running: Duration,
 }
 
 /// Returns the smallest key that is greater than every key with this prefix, or `None` if all bytes

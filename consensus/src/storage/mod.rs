@@ -35,7 +35,9 @@ mod rocks;
 pub use batch::{Write, WriteBatch};
 pub use error::StoreError;
 pub use fatal::{FatalHandler, abort_on_fatal};
-pub use kv::{DurableCallback, FrozenScan, KeyValue, KvStore, ScanLimit, Table, prefix_end};
+pub use kv::{
+    DurableCallback, FrozenScan, KeyValue, KvStore, ScanLimit, SyncTime, Table, prefix_end,
+};
 pub use memory::{CrashReport, FlushMode, MemDisk, MemStore};
 #[cfg(feature = "rocksdb")]
 pub use rocks::{RocksMemory, RocksStore};

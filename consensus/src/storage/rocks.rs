@@ -13,8 +13,8 @@ use crate::storage::files;
 use crate::storage::flusher::Flusher;
 use crate::storage::log_mark::LogWatch;
 use crate::storage::{
-    DurableCallback, FatalHandler, FrozenScan, KeyValue, KvStore, ScanLimit, StoreError, Table,
-    Write, WriteBatch, abort_on_fatal, image,
+    DurableCallback, FatalHandler, FrozenScan, KeyValue, KvStore, ScanLimit, StoreError, SyncTime,
+    Table, Write, WriteBatch, abort_on_fatal, image,
 };
 
 /// Total memtable budget, as a multiple of one table's memtable size. It is less than the number of
@@ -289,6 +289,10 @@ impl KvStore for RocksStore {
 
     fn write(&self, batch: &WriteBatch) -> Result<(), StoreError> {
         self.write_batch(batch)
+    }
+
+    fn sync_time(&self) -> SyncTime {
+        self.flusher.sync_time()
     }
 
     fn write_durable(&self, batch: &WriteBatch, done: DurableCallback) {

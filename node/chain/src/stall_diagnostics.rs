@@ -98,8 +98,8 @@ impl Progress {
             if kind.is_membership_closed() {
                 return Some(format!(
                     "no block has become final on this node for {}, and the last is block \
-                     {height}{votes}; check the validators. If they run but make no blocks, run \
-                     `{command}` on an operator",
+                     {height}{votes}; run `mesh30k status` on the validators. If they run, and \
+                     none reports a slow disk or link, run `{command}` on an operator",
                     SpanMs(still_ms)
                 ));
             }
@@ -113,8 +113,9 @@ impl Progress {
             }
             return Some(format!(
                 "no block has become final on this node for {}, and the last is block {height}: \
-                 fewer than two thirds of the validators are reachable and in agreement{votes}; if \
-                 the others are lost permanently, see `{command}` and docs/guides/recovery.md",
+                 fewer than two thirds of the validators are known to have voted since{votes}; \
+                 `mesh30k status` on a validator names a slow disk or link. Only if validators \
+                 are lost permanently, see `{command}` and docs/guides/recovery.md",
                 SpanMs(still_ms)
             ));
         }
@@ -154,7 +155,8 @@ fn missing_votes(blocker: &Blocker) -> Option<String> {
     );
     if missing.contains(proposer) {
         text += &format!(
-            ". If they are running, its proposer, validator {proposer}, may have split the order"
+            ". If they are running and not slow, its proposer, validator {proposer}, may have \
+             split the order"
         );
     }
     Some(text)

@@ -88,6 +88,7 @@ mod served_models;
 mod server;
 mod shares;
 mod signer;
+mod slowness;
 mod stakes;
 mod starting;
 mod state;

@@ -217,6 +217,7 @@ impl ApiState {
             Kind::Upgrade,
             self.ledger().reader().upgrade_warning(),
         ));
+        warnings.extend(super::slowness::warnings(self));
         warnings.extend(super::versions::warnings(self, &members));
         let now = TimeMs(clock::wall_ms());
         warnings.extend(about(

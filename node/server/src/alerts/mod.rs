@@ -11,6 +11,7 @@ use mesh30k_api::freezes::FreezeRow;
 use mesh30k_api::health::{BreakerRow, HealthReport};
 use mesh30k_api::report::SliRow;
 use mesh30k_api::status::{DutyRow, DutyState, OffenderRow, Reachability, Status};
+use mesh30k_consensus::raft::OffenceKind;
 use mesh30k_ledger::features::freeze::Freezer;
 use mesh30k_ledger::features::governance::ElectedRole;
 use mesh30k_ledger::rejection::HOW_TO_GET_FUNDS;
@@ -284,7 +285,16 @@ fn offender(row: &OffenderRow, kind: NetworkKind) -> Finding {
     let suspension = row
         .suspended_until
         .map(|until| format!("It may not lead until {until}."));
-    let (remedy, command) = if sector.is_some() || kind.is_membership_closed() {
+    // From outside, a deliberate delay looks the same as a slow machine.
+    let is_delay = [OffenceKind::Stalled, OffenceKind::Censored]
+        .iter()
+        .any(|delay| row.kind == delay.name());
+    let (remedy, command) = if is_delay {
+        (
+            "run `mesh30k doctor` on that node to check its links, its disk and its clock",
+            None,
+        )
+    } else if sector.is_some() || kind.is_membership_closed() {
         (
             "check the load, the clock and the software on that node",
             None,

@@ -162,10 +162,10 @@ fn each_fault_raises_one_alert() {
 }
 
 #[test]
-fn offender_is_named_and_only_a_validator_can_be_voted_out() {
-    let alerts = |sector| {
-        let kind = "stalled".into();
-        let description = "made no progress".into();
+fn offender_is_named_and_only_a_faulty_validator_is_to_be_voted_out() {
+    let alerts = |sector, kind: &str| {
+        let kind = kind.into();
+        let description = "did wrong".into();
         let evidence = "complaints".into();
         let row = OffenderRow {
             node: NodeId(3),
@@ -178,12 +178,16 @@ fn offender_is_named_and_only_a_validator_can_be_voted_out() {
         };
         found(|status, _, _| status.offenders.push(row))
     };
-    let validator = alerts(None);
-    let voter = alerts(Some(mesh30k_ledger::types::SectorId(2)));
+    for delay in ["stalled", "censored"] {
+        assert_eq!(alerts(None, delay)[0].command, None);
+    }
+
+    let validator = alerts(None, "invalid-frame");
+    let voter = alerts(Some(mesh30k_ledger::types::SectorId(2)), "invalid-frame");
     is_only(
         &validator,
         Warn,
-        "Validator 3 made no progress (complaints). It may not lead until",
+        "Validator 3 did wrong (complaints). It may not lead until",
     );
     is_only(&voter, Warn, "Voter 3 of sector 2");
     assert_eq!(

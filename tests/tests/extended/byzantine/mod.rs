@@ -118,8 +118,14 @@ fn assert_payments_resume_within(mesh: &TestMesh, attack: &str, lasts: Duration,
     );
 }
 
-/// Waits until `mesh30k status` on a validator and on the observer tells the operator to remove the
-/// offender, and no other validator.
+/// A delay is reported without advice to remove the validator, because it may only be slow.
+fn is_accused(status: &str, node: impl std::fmt::Display) -> bool {
+    status.contains(&format!("gov propose remove-validator {node}"))
+        || status.contains(&format!("Validator {node} was too slow as leader"))
+}
+
+/// Waits until `mesh30k status` on a validator and on the observer names the offender, and no
+/// other validator.
 fn assert_status_names_offender(mesh: &TestMesh) {
     let home = tempfile::tempdir().unwrap();
     let shell = Shell::new(home.path());
@@ -133,7 +139,7 @@ fn assert_status_names_offender(mesh: &TestMesh) {
                         .run(&["status", "--api", &mesh.node(number).api_url()])
                         .stdout,
                 );
-                if said.contains(&format!("gov propose remove-validator {OFFENDER}")) {
+                if is_accused(&said, OFFENDER) {
                     Ok(said)
                 } else {
                     Err(said)
@@ -141,9 +147,7 @@ fn assert_status_names_offender(mesh: &TestMesh) {
             },
         );
         assert!(
-            HONEST
-                .iter()
-                .all(|honest| !said.contains(&format!("gov propose remove-validator {honest}"))),
+            HONEST.iter().all(|honest| !is_accused(&said, honest)),
             "{said}"
         );
     }

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use mesh30k_consensus::finality::FinalTip;
 use mesh30k_consensus::group::GroupId;
 use mesh30k_consensus::raft::{Durability, LogError, RaftLog};
-use mesh30k_consensus::storage::{DurableCallback, StoreError, Table, WriteBatch};
+use mesh30k_consensus::storage::{DurableCallback, StoreError, SyncTime, Table, WriteBatch};
 use mesh30k_ledger::codec::{decode, encode};
 use mesh30k_ledger::finality::{Certificate, Commitment};
 use mesh30k_ledger::state::ChangeSet;
@@ -80,5 +80,10 @@ impl LedgerStore {
     /// Calls `done` once all earlier writes are on disk.
     pub fn flush(&self, done: DurableCallback) {
         self.kv.flush(done);
+    }
+
+    /// Returns how long the database's fsyncs take.
+    pub fn sync_time(&self) -> SyncTime {
+        self.kv.sync_time()
     }
 }
