@@ -6,14 +6,17 @@
 //! host N -- 192.168.1.2 --- router N ---- 10.N.0.2 -------'
 //! ```
 
+mod emulator;
+
 use std::fs::File;
-use std::io::{BufRead as _, BufReader};
 use std::os::fd::AsFd as _;
 use std::path::Path;
 use std::process::{Child, Command, Stdio};
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 use rustix::thread::{LinkNameSpaceType, move_into_link_name_space};
+
+pub use self::emulator::{Emulator, Link};
 
 /// The NAT behaviour of a router (RFC 4787).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -52,6 +55,11 @@ impl Namespace {
         Some(made)
     }
 
+    fn enter(&self) {
+        let file = File::open(format!("/run/netns/{}", self.0)).unwrap();
+        move_into_link_name_space(file.as_fd(), Some(LinkNameSpaceType::Network)).unwrap();
+    }
+
     #[track_caller]
     fn sh(&self, script: &str) -> String {
         let run = Command::new("ip")
@@ -78,9 +86,10 @@ impl Namespace {
     }
 
     fn take_address(&self, net: &str, host: u8) {
+        // Most users have CUBIC. This machine may use BBR, which hardly reacts to loss.
         self.sh(&format!(
             "ip -4 address flush dev uplink; ip address add {net}.{host}/24 dev uplink; ip link set uplink up
-             ip route replace default via {net}.1"
+             ip route replace default via {net}.1 congctl cubic"
         ));
     }
 }
@@ -142,28 +151,9 @@ impl Internet {
         })
     }
 
-    /// Gives the links of the machines these round-trip times, in the order in which they were
-    /// added. Needs Python.
-    pub fn delay(&self, round_trips_ms: &[u32]) -> Daemon {
-        let mut command = Command::new("ip");
-        command.args([
-            "netns",
-            "exec",
-            &self.backbone.0,
-            "python3",
-            "-c",
-            include_str!("delay.py"),
-        ]);
-        command
-            .args(round_trips_ms.iter().map(u32::to_string))
-            .stdin(Stdio::piped())
-            .stdout(Stdio::piped());
-        let mut relay = Daemon(command.spawn().unwrap());
-        let ready = BufReader::new(relay.0.stdout.take().unwrap())
-            .lines()
-            .next();
-        assert!(ready.is_some(), "the delay relay did not start");
-        relay
+    /// Gives the sites these links, in the order in which they were added. Add all sites first.
+    pub fn emulate(&self, links: &[Link]) -> Emulator {
+        Emulator::start(&self.backbone, self.sites.into(), links)
     }
 
     /// Silently drops all packets between two machines of different sites, until
@@ -232,12 +222,7 @@ impl Machine {
     /// Moves the calling thread into this machine's network namespace. New sockets and child
     /// processes of the thread inherit the namespace.
     pub fn enter(&self) {
-        let file = File::open(format!(
-            "/run/netns/{}",
-            self.behind.as_ref().unwrap_or(&self.edge).0
-        ))
-        .unwrap();
-        move_into_link_name_space(file.as_fd(), Some(LinkNameSpaceType::Network)).unwrap();
+        self.behind.as_ref().unwrap_or(&self.edge).enter();
     }
 
     /// Starts miniupnpd on the router, with its files in `dir`. Only the external port `port` may

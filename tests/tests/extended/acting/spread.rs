@@ -8,7 +8,7 @@ use std::process::Command;
 use std::time::Duration;
 
 use mesh30k_tests::cli::Background;
-use mesh30k_tests::internet::{Internet, Machine};
+use mesh30k_tests::internet::{Internet, Link, Machine};
 use mesh30k_tests::member::Member;
 use mesh30k_tests::native::{machine, ok, start};
 
@@ -32,7 +32,11 @@ fn eight_members_start_within_ten_milliseconds() {
     let runs = std::env::var("RUNS").map_or(RUNS, |runs| runs.parse().expect("RUNS is a number"));
     let mut internet = Internet::create();
     let sites = NAMES.map(|_| internet.machine(None));
-    let _relay = internet.delay(&ROUND_TRIPS_MS);
+    let _emulator = internet.emulate(&ROUND_TRIPS_MS.map(|round_trip_ms| Link {
+        round_trip_ms,
+        jitter_ms: 1,
+        ..Link::default()
+    }));
     measure_baselines(&sites, runs);
 
     let ana = start_node(&sites, 0, ["init", "lab"]);

@@ -7,6 +7,7 @@ use anyhow::ensure;
 use mesh30k_client::in_parallel;
 use mesh30k_runtime::clock::wall_ms;
 use mesh30k_tests::dice::Dice;
+use mesh30k_tests::internet::Link;
 use mesh30k_tests::tasks::sandbox_workers;
 use mesh30k_tests::wait::pause;
 use rustix::process::{Signal, kill_process};
@@ -111,12 +112,15 @@ fn inject(cluster: &Cluster, fault: &Fault) -> (String, Option<PathBuf>) {
             let round_trip_ms = ROUND_TRIPS_MS[dice.below(ROUND_TRIPS_MS.len())];
             let links = NODES.map(|number| {
                 if fault.victims.contains(&number) {
-                    round_trip_ms
+                    Link {
+                        round_trip_ms,
+                        ..Link::default()
+                    }
                 } else {
-                    0
+                    Link::default()
                 }
             });
-            let _relay = cluster.internet.delay(&links);
+            let _emulator = cluster.internet.emulate(&links);
             pause(fault.length);
             return (format!("{round_trip_ms} ms"), None);
         }
