@@ -35,3 +35,4 @@ mod tasks;
 mod terminal;
 mod test_network;
 mod tuning;
+mod world;
