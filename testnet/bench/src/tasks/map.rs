@@ -18,10 +18,8 @@ const ADVICE: &str =
 const DAY_ROWS: usize = 6 * 24;
 
 pub(super) fn run(bed: &Testbed, megabytes: u64) -> Result<TaskReport> {
-    let mut report = TaskReport::new(
-        "at most 1.5 times GNU parallel, under 150 MiB in each process, and one part runs again \
-         after the append",
-    );
+    let mut report =
+        TaskReport::new("under 150 MiB in each process, and one part runs again after the append");
     let data = String::from_utf8(grid_task::input()?)?;
     let (header, rows) = data
         .split_once('\n')

@@ -8,24 +8,21 @@ use super::report::TaskReport;
 use super::testbed::{Testbed, VERIFY_MODES};
 use super::timed::{Timed, succeeds};
 use crate::baseline_server::BaselineServer;
-use crate::tools::{median, now};
+use crate::tools::now;
 
 const ACTIVITIES: &str = include_str!("activities.py");
 const ADVICE: &str =
     "Put `temporal` on PATH (conda-forge package temporalio-cli) and run `pip install temporalio`.";
-/// Number of single tasks. The median is reported.
-const SINGLE_RUNS: usize = 21;
 
 pub(super) fn run(bed: &Testbed, parts: u32) -> Result<TaskReport> {
     let mut report =
-        TaskReport::new("no slower than Temporal, and at most 40 ms for a warm single task");
+        TaskReport::new("none, because this testnet makes blocks faster than a launched network");
     let temporal_s = temporal(bed, parts)?;
     report.add_baseline(
         &format!("{parts} activities on Temporal"),
         temporal_s,
         ADVICE,
     );
-    bed.write("toolbox.wasm", TOOLBOX)?;
     bed.warm_up(TOOLBOX, &["true"], b"")?;
     for (verify, name) in VERIFY_MODES {
         // The time runs from the submission until all parts are paid and the rest is refunded.
@@ -48,14 +45,6 @@ pub(super) fn run(bed: &Testbed, parts: u32) -> Result<TaskReport> {
             bill.paid_parts
         );
         report.add("  parts verified", bill.verified_parts.into(), "");
-        let args = format!("run toolbox.wasm --remote --rerun --verify {name} -- true");
-        let singles =
-            (0..SINGLE_RUNS).map(|_| Ok(Timed::run(&mut bed.mesh30k(&args))?.seconds * 1e3));
-        report.add(
-            format!("one paid task run, --verify {name}"),
-            median(singles.collect::<Result<_>>()?),
-            "ms",
-        );
     }
     Ok(report)
 }

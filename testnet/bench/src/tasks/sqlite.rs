@@ -48,7 +48,7 @@ impl Builds {
 }
 
 pub(super) fn run(bed: &Testbed, builds: &Builds, rows: u64) -> Result<TaskReport> {
-    let mut report = TaskReport::new("at most 2.2 times the native time");
+    let mut report = TaskReport::new("at most 2.2 times the native time, without verification");
     bed.write("sqlite.wasm", &builds.module)?;
     bed.write("query.sql", sql(rows))?;
     bed.warm_up(&builds.module, &[], b"select 1;")?;
