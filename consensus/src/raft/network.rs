@@ -58,9 +58,6 @@ pub(crate) struct Client<RT> {
     accepted: Option<Vote>,
     /// Number of consecutive conflict responses.
     conflicts: u32,
-    /// The last error message logged for this peer. Used to avoid logging the same error
-    /// repeatedly.
-    refusal: String,
     runtime: PhantomData<fn() -> RT>,
 }
 
@@ -76,7 +73,6 @@ impl<RT> Network<RT> {
             elections: Arc::clone(&self.elections),
             accepted: None,
             conflicts: 0,
-            refusal: String::new(),
             runtime: PhantomData,
         }
     }
@@ -243,16 +239,18 @@ impl<RT: AsyncRuntime> Client<RT> {
         Ok(response)
     }
 
-    fn refused(&mut self, error: &RpcError) -> Failure<RT> {
+    fn refused(&self, error: &RpcError) -> Failure<RT> {
         let sentence = error.to_string();
-        if self.refusal != sentence {
-            tracing::warn!(group = %self.group, peer = self.target, "raft request to peer failed: {sentence}");
-            self.refusal.clone_from(&sentence);
-        }
+        tracing::warn!(
+            rate_limited = true,
+            group = %self.group,
+            peer = self.target,
+            "raft request to peer failed: {sentence}"
+        );
         RPCError::Unreachable(Unreachable::from_string(sentence))
     }
 
-    fn mismatch(&mut self) -> Failure<RT> {
+    fn mismatch(&self) -> Failure<RT> {
         self.refused(&RpcError::MismatchedResponse)
     }
 }
