@@ -51,6 +51,7 @@ use std::sync::LazyLock;
 
 use clap::{Parser, Subcommand};
 use exit::ExitCode;
+use mesh30k_config::{ownership, running};
 use mesh30k_membership::private::InvitationToken;
 use render::Output;
 use session::{Session, SessionArgs, WithMode};
@@ -240,6 +241,13 @@ fn secret_filter() -> impl FnMut(&OsStr) -> bool {
 }
 
 fn run(WithMode { command, mode }: WithMode<Command>, session: Session) -> anyhow::Result<Output> {
+    // `sudo` may keep HOME. Only an update needs root, and it writes nothing there.
+    if !matches!(command, Command::Node(cmd::node::Node::Update(_)))
+        && let Ok(home) = running::data_home()
+    {
+        ownership::refuse_root(&home, &home)?;
+    }
+
     let session = session.with_mode(mode);
     let out = match command {
         Command::Run(command) => command.run(&session),

@@ -10,7 +10,7 @@ use anyhow::{Result, anyhow};
 use clap::Args;
 use mesh30k_api::diagnosis::{Diagnosis, Finding, FindingKind as Kind, Severity};
 use mesh30k_client::{ApiClient, ClientError};
-use mesh30k_config::datadir::CONFIG_FILE;
+use mesh30k_config::datadir::{self, CONFIG_FILE};
 use mesh30k_ledger::types::{Scope, TimeMs};
 use mesh30k_runtime::clock::wall_ms;
 
@@ -154,6 +154,7 @@ impl Doctor {
 
 /// Runs all checks on a node of this machine.
 fn examine(folder: &NodeDir) -> Result<Diagnosis> {
+    datadir::check_access(folder.path())?;
     let mut config = layers(Some(&folder.config_file()), &[])?.finish()?;
     // The node may have been started with flags that override its configuration file.
     if let Some(joined) = JoinedNode::find()

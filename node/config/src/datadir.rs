@@ -31,6 +31,8 @@ use std::path::{Path, PathBuf};
 use mesh30k_files::{Access, spare};
 use rustix::fs::{FlockOperation, flock};
 
+use crate::ownership::{OwnershipError, check_readable, refuse_root};
+
 /// Name of the configuration file in a node's directory.
 pub const CONFIG_FILE: &str = "node.toml";
 /// Name of the genesis file, which is next to the configuration file by default.
@@ -40,6 +42,20 @@ pub const LEDGER_COPY_FILE: &str = "spare.d/ledger";
 /// An empty file by which a restore records the owner's word that the mesh has no other member.
 /// The node deletes it at its first start.
 pub const ONLY_MEMBER_MARKER: &str = "spare.d/only-member";
+/// Name of the file that identifies a node's directory. It is written once.
+const STORE_ID_FILE: &str = "store_id";
+/// A directory at the top of a file system, which only root may read.
+const LOST_AND_FOUND: &str = "lost+found";
+/// The subdirectories whose files a node reads when it starts.
+const STATE_FOLDERS: [&str; 7] = [
+    "attached",
+    "blobs",
+    "db",
+    "keys",
+    "store",
+    "tasks",
+    spare::DIR,
+];
 /// Maximum number of bytes read from a lock or ID file.
 const MAX_SMALL_FILE_BYTES: u64 = 256;
 /// Subdirectories created when the data directory is opened.
@@ -88,6 +104,8 @@ pub enum DataDirError {
     /// The operating system's random number generator failed.
     #[error("cannot generate a random store ID: {reason}")]
     NoRandomness { reason: String },
+    #[error(transparent)]
+    Ownership(#[from] OwnershipError),
     /// A file cannot be compared with its spare copy, or restored from it.
     #[error(transparent)]
     Repair(#[from] spare::RepairError),
@@ -140,6 +158,30 @@ pub fn default_path(
     Ok(data_home(xdg_data_home, home)?.join(chain))
 }
 
+/// Fails if `dir` holds a node whose files this user cannot read, or would make unusable.
+pub fn check_access(dir: &Path) -> Result<(), OwnershipError> {
+    let store_id = dir.join(STORE_ID_FILE);
+    refuse_root(dir, &store_id)?;
+    check_readable(&store_id)?;
+    if !store_id.exists() {
+        return Ok(());
+    }
+
+    let folders = STATE_FOLDERS.map(|name| dir.join(name));
+    for folder in [dir.to_owned()].into_iter().chain(folders) {
+        // Whatever uses a folder reports its other errors.
+        let Ok(entries) = fs::read_dir(folder) else {
+            continue;
+        };
+        for entry in entries.flatten() {
+            if entry.file_name() != LOST_AND_FOUND {
+                check_readable(&entry.path())?;
+            }
+        }
+    }
+    Ok(())
+}
+
 /// An open, locked data directory. The lock is released on drop, or when the process exits for any
 /// reason.
 #[derive(Debug)]
@@ -157,6 +199,7 @@ impl DataDir {
     /// # Errors
     /// [`DataDirError`] if the directory is in use, incomplete or inaccessible.
     pub fn open(path: &Path) -> Result<Self, DataDirError> {
+        check_access(path)?;
         make_folder(path)?;
         let lock = lock(path)?;
         let store_id = load_or_create_store_id(path)?;
@@ -379,7 +422,7 @@ fn read_pid(file: &mut File) -> Option<u32> {
 }
 
 fn load_or_create_store_id(dir: &Path) -> Result<[u8; 32], DataDirError> {
-    let path = dir.join("store_id");
+    let path = dir.join(STORE_ID_FILE);
     let io = |action| {
         let path = path.clone();
         move |source| DataDirError::Io {

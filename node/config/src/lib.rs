@@ -27,6 +27,7 @@ mod layers;
 mod listen;
 mod network_file;
 mod open;
+pub mod ownership;
 mod pools;
 pub mod running;
 mod schema;

@@ -4,6 +4,7 @@ use std::io::{self, ErrorKind};
 use std::path::PathBuf;
 
 use mesh30k_config::datadir::DataDirError;
+use mesh30k_config::ownership::OwnershipError;
 
 use super::marker::MARKER_PREFIX;
 
@@ -56,6 +57,8 @@ pub enum FormatError {
     Io { path: PathBuf, source: io::Error },
     #[error(transparent)]
     DataDir(#[from] DataDirError),
+    #[error(transparent)]
+    Ownership(#[from] OwnershipError),
 }
 
 impl FormatError {
@@ -73,7 +76,9 @@ impl FormatError {
                     ErrorKind::InvalidData | ErrorKind::InvalidInput | ErrorKind::UnexpectedEof
                 )
             }
-            Self::DiskFull { .. } | Self::Io { .. } | Self::DataDir(_) => false,
+            Self::DiskFull { .. } | Self::Io { .. } | Self::DataDir(_) | Self::Ownership(_) => {
+                false
+            }
         }
     }
 }

@@ -19,7 +19,7 @@ mod tests;
 
 use std::path::Path;
 
-use mesh30k_config::datadir::{DataDir, DirLock};
+use mesh30k_config::datadir::{self, DataDir, DirLock};
 
 pub use self::draft::Draft;
 pub use self::error::FormatError;
@@ -34,8 +34,10 @@ pub const VERSION: usize = STEPS.len() + 1;
 /// Returns how the directory `dir`, which need not exist, relates to [`VERSION`]. Changes nothing.
 ///
 /// # Errors
-/// [`FormatError::Newer`], [`FormatError::Unversioned`], or the directory cannot be listed.
+/// [`FormatError::Newer`], [`FormatError::Unversioned`], [`FormatError::Ownership`], or the
+/// directory cannot be listed.
 pub fn inspect(dir: &Path) -> Result<State, FormatError> {
+    datadir::check_access(dir)?;
     Migration::new(dir, STEPS).inspect()
 }
 

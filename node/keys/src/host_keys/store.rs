@@ -1,13 +1,12 @@
 //! On-disk storage of a host's key generations.
 
 use std::fs;
-use std::io::{ErrorKind, Write as _};
-use std::os::unix::fs::{MetadataExt as _, fchown};
+use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::UNIX_EPOCH;
 
-use mesh30k_files::{Access, AtomicFile};
+use mesh30k_files::Access;
 use mesh30k_ledger::keys::{PublicKey, SecretKey};
 use mesh30k_ledger::types::TimeMs;
 use parking_lot::RwLock;
@@ -107,16 +106,7 @@ impl HostKeys {
             action: "creating",
             source,
         };
-        let draft = AtomicFile::begin(&path, Access::Owner).map_err(io)?;
-        draft
-            .file()
-            .write_all(new_seed_text()?.as_bytes())
-            .map_err(io)?;
-        // Give the file the same owner as the account key. Otherwise a file created by root would
-        // be unreadable to the node's user.
-        let owner = fs::metadata(self.dir.join(ACCOUNT_KEY_FILE)).map_err(io)?;
-        fchown(draft.file(), Some(owner.uid()), Some(owner.gid())).map_err(io)?;
-        match draft.create() {
+        match mesh30k_files::create(&path, new_seed_text()?.as_bytes(), Access::Owner) {
             // Another process created this generation concurrently, so use its file.
             Err(error) if error.kind() == ErrorKind::AlreadyExists => {}
             created => created.map_err(io)?,

@@ -87,7 +87,10 @@ fn ordinary_user_runs_images_without_a_route_to_the_registry() {
     bad_images_are_explained(&laptop);
 
     host_site.enter();
-    host.shell.run_ok("node token add laptop --member");
+    // Root must not use the ordinary user's data directory.
+    host.shell.script_ok(
+        "XDG_DATA_HOME=$PWD/root mesh30k node token add laptop --member --api 127.0.0.1:7400",
+    );
     laptop_site.enter();
     assert_eq!(
         ok(

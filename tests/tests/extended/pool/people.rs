@@ -396,3 +396,37 @@ fn squatter_gets_no_token(bob: &User, api: &str) {
         "{errors}"
     );
 }
+
+#[test]
+fn sudo_is_refused_and_unreadable_files_are_not_damage() {
+    let mut ana = Member::init("ana");
+    ana.node.take().unwrap().interrupt();
+    let bob = User::new(61_004);
+    let home = bob.home.path().display();
+    let dir = format!("{home}/data/mesh30k/lab");
+    ana.shell
+        .script_ok(&format!("mv data {home}; chown -R 61004 {home}/data"));
+
+    for command in [
+        format!("mesh30k node config set resources.cores 1 --dir {dir}"),
+        format!("mesh30k join --dir {dir}"),
+        format!(
+            "XDG_DATA_HOME={home}/data MESH30K_PASSPHRASE=long-enough mesh30k wallet key add k"
+        ),
+    ] {
+        exits(&ana, 1, &command, &["belongs to the user with id 61004"]);
+    }
+    assert_eq!(bob.ok("find data -user root"), "");
+
+    ana.shell
+        .script_ok(&format!("install -m 600 /dev/null {dir}/figures.json"));
+    for command in ["join", "doctor"] {
+        let script = format!("mesh30k {command} --dir {dir}");
+        bob.exits(
+            1,
+            &script,
+            "figures.json, which belongs to the user with id 0",
+        );
+    }
+    assert_eq!(bob.ok("find data -name '*.damaged'"), "");
+}
