@@ -33,7 +33,7 @@ use crate::damage;
 use crate::diagnosis::checks;
 use crate::exit::UsageError;
 use crate::joined::JoinedNode;
-use crate::node_dir::NodeDir;
+use crate::node_dir::{NETWORK_FILE, NodeDir};
 use crate::output::note;
 use crate::render::Output;
 use crate::session::Session;
@@ -127,13 +127,17 @@ impl Join {
         {
             (folder, network, None)
         } else {
-            let moved = if self.network.is_none() && dir.is_none() {
-                JoinedNode::moved()
-            } else {
-                None
+            let missing = match (&self.network, dir) {
+                (Some(_), _) => None,
+                (None, None) => JoinedNode::moved(),
+                (None, Some(dir)) => Some(UsageError(format!(
+                    "{} does not exist; select the directory of a node with --dir, or name the \
+                     token or the network to join",
+                    dir.join(NETWORK_FILE).display()
+                ))),
             };
             let source =
-                Source::named(self.network.as_deref()).map_err(|error| moved.unwrap_or(error))?;
+                Source::named(self.network.as_deref()).map_err(|error| missing.unwrap_or(error))?;
             let network = source.read()?;
             let folder = NodeDir::of(dir, network.genesis().chain)?;
             (

@@ -56,6 +56,8 @@ const STATE_FOLDERS: [&str; 7] = [
     "tasks",
     spare::DIR,
 ];
+/// The subdirectories that may exist before a node is created.
+const PREPARED_FOLDERS: [&str; 4] = ["agents", "db", "keys", LOST_AND_FOUND];
 /// Maximum number of bytes read from a lock or ID file.
 const MAX_SMALL_FILE_BYTES: u64 = 256;
 /// Subdirectories created when the data directory is opened.
@@ -74,6 +76,12 @@ pub enum DataDirError {
         /// PID of the lock holder, if the lock file contains it.
         pid: Option<u32>,
     },
+    /// A new node would share its directory with other data.
+    #[error(
+        "{path} holds no node, but already has the subdirectory {name}. A node deletes files in its \
+         subdirectories, so choose a new or empty directory"
+    )]
+    Occupied { path: PathBuf, name: String },
     /// The database exists, but the store ID is missing.
     #[error(
         "data directory {path} has a database but no store_id; restore store_id from a backup, or \
@@ -177,6 +185,36 @@ pub fn check_access(dir: &Path) -> Result<(), OwnershipError> {
             if entry.file_name() != LOST_AND_FOUND {
                 check_readable(&entry.path())?;
             }
+        }
+    }
+    Ok(())
+}
+
+/// Returns whether `dir` certainly holds no node, not even one that could restore its store ID.
+pub fn lacks_node(dir: &Path) -> bool {
+    [dir, &dir.join(spare::DIR)]
+        .iter()
+        .all(|folder| matches!(folder.join(STORE_ID_FILE).try_exists(), Ok(false)))
+}
+
+/// Fails if a new node in `dir` could take the user's own subdirectories for its caches.
+pub fn check_unoccupied(dir: &Path) -> Result<(), DataDirError> {
+    // The attempt to create the directory reports any error.
+    let Ok(entries) = fs::read_dir(dir) else {
+        return Ok(());
+    };
+    if !lacks_node(dir) || dir.join(DATABASE_MARKER).exists() {
+        return Ok(());
+    }
+
+    for entry in entries.flatten() {
+        let name = entry.file_name().to_string_lossy().into_owned();
+        let is_harmless = name.starts_with('.') || PREPARED_FOLDERS.contains(&name.as_str());
+        if !is_harmless && entry.path().is_dir() {
+            return Err(DataDirError::Occupied {
+                path: dir.to_owned(),
+                name,
+            });
         }
     }
     Ok(())

@@ -65,6 +65,7 @@ pub fn check(dir: &Path) -> Result<(), FormatError> {
 /// As for [`check`] and [`DataDir::open`].
 pub fn open(dir: &Path) -> Result<DataDir, FormatError> {
     check(dir)?;
+    datadir::check_unoccupied(dir)?;
     let data = DataDir::open(dir)?;
     // Another program may have migrated the directory before this one got the lock.
     check(dir)?;

@@ -6,7 +6,7 @@ use std::thread;
 
 use anyhow::{Context as _, Result, bail};
 use mesh30k_api::diagnosis::{FindingKind as Kind, Severity};
-use mesh30k_config::datadir::DataDir;
+use mesh30k_config::datadir::{self, DataDir};
 use mesh30k_config::{Config, Layers, NetworkFile, Origin};
 use mesh30k_keys::identity::NodeIdentity;
 use mesh30k_ledger::features::topology::NodeRegistration;
@@ -136,6 +136,7 @@ impl<'a> Launch<'a> {
 
     /// Claims `folder` for this machine.
     pub(super) fn claim(&self, folder: &NodeDir, invitation: Option<PublicKey>) -> Result<()> {
+        datadir::check_unoccupied(folder.path())?;
         claim::take(folder, invitation)?.inspect(|moved| self.screen.finding(moved));
         Ok(())
     }

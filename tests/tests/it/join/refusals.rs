@@ -215,3 +215,23 @@ fn unsuitable_machine_names_cause_and_fix() {
         says(&answer, 1, &["account.key is damaged", "restore it"]);
     }
 }
+
+#[test]
+fn wrong_directory_is_named_and_left_alone() {
+    let home = tempfile::tempdir().unwrap();
+    let shell = Shell::new(home.path());
+    shell.script_ok("mkdir -p project/environments; touch project/environments/mine");
+    let files = shell.script_ok("find project");
+
+    says(
+        &shell.run(&["join", "--dir", "project"]),
+        2,
+        &["project/network.json does not exist"],
+    );
+    says(
+        &shell.run(&["init", "lab", "--dir", "project"]),
+        1,
+        &["subdirectory environments", "new or empty"],
+    );
+    assert_eq!(shell.script_ok("find project"), files);
+}
