@@ -3,12 +3,11 @@
 //! Small files have spare copies. The store and the ledger's database check themselves when they
 //! are opened.
 
-use std::convert::Infallible;
 use std::path::Path;
 use std::time::Duration;
 use std::{fs, io};
 
-use anyhow::Result;
+use anyhow::{Error, Result, anyhow};
 use mesh30k_config::datadir::{self, DataDirError, DirLock};
 use mesh30k_files::{TEMPORARY_SUFFIX, if_present, spare};
 use mesh30k_node::data_format::{self, State};
@@ -65,11 +64,22 @@ fn repair_files(dir: &Path) -> Result<()> {
 
 /// Restores the lock file of the running node whenever it is deleted or emptied. Without it, other
 /// commands take the node for stopped, and would repair its files or restore it a second time.
-pub(crate) async fn keep_locked(dir: &Path) -> Infallible {
+///
+/// Completes if the whole directory is gone. The node could otherwise go on acknowledging writes to
+/// deleted files.
+pub(crate) async fn keep_locked(dir: &Path) -> Error {
     let mut held = None;
     let mut has_failed = false;
     loop {
         shared_tick::sleep(LOCK_CHECK_INTERVAL).await;
+        if datadir::lacks_node(dir) {
+            return anyhow!(
+                "the node has stopped, because {} was moved or deleted; run \
+                 `mesh30k join --dir NEW`, or `mesh30k node restore BACKUP --dir NEW`",
+                dir.display()
+            );
+        }
+
         let outcome = restore_lock(dir, &mut held);
         if !has_failed && let Err(error) = &outcome {
             note(format_args!(

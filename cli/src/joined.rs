@@ -13,6 +13,7 @@ use std::sync::Once;
 
 use anyhow::{Context as _, Result, ensure};
 use clap::Args;
+use mesh30k_config::datadir;
 use mesh30k_config::running::data_home;
 use mesh30k_ledger::types::Hash;
 use mesh30k_node::data_format;
@@ -175,7 +176,8 @@ impl JoinedNode {
     /// Returns the error to show if the record names a data directory that no longer exists.
     pub(crate) fn moved() -> Option<UsageError> {
         let folder = Self::read()?.folder;
-        if folder.path().exists() {
+        // A node that was moved while it ran may have written a last file to the old path.
+        if folder.config_file().exists() || !datadir::lacks_node(folder.path()) {
             return None;
         }
         Some(UsageError(format!(

@@ -35,7 +35,6 @@ use mesh30k_runtime::output::flush_log;
 use mesh30k_runtime::{priority, telemetry};
 use serde::Serialize;
 use serde_json::json;
-use tokio::signal::unix::{Signal, SignalKind, signal};
 
 use self::recover::Recover;
 use crate::claim::{self, Claim};
@@ -46,6 +45,7 @@ use crate::node_dir::NodeDir;
 use crate::output::{note, sentence};
 use crate::render::{Feed, Output};
 use crate::session::Session;
+use crate::signal::Signals;
 
 const RESOURCES_HELP: &str = "Example: mesh30k node resources
 
@@ -434,7 +434,7 @@ fn emulation(agents: &AgentSettings) -> Result<Emulation> {
     ))))
 }
 
-/// Runs a node until Ctrl-C or SIGTERM; a second signal ends the process at once.
+/// Runs a node until Ctrl-C, SIGTERM or SIGHUP; a second signal ends the process at once.
 pub(crate) fn run(config: &Config, progress: Progress) -> Result<()> {
     disk_space::wait(config)?;
     damage::repair(&NodeDir::at(&config.node.data_dir)?)?;
@@ -448,21 +448,21 @@ pub(crate) fn run(config: &Config, progress: Progress) -> Result<()> {
         .build()
         .context("starting the runtime")?;
     let ended = runtime.block_on(async {
-        let mut interrupt = signal(SignalKind::interrupt())?;
-        let mut terminate = signal(SignalKind::terminate())?;
+        let mut signals = Signals::listen()?;
         // Handle shutdown signals during startup too. Startup can block until the validators
         // register the node.
         let started = tokio::select! {
             started = RunningNode::start(config, emulation, progress) => Some(started?),
             error = timekeeping::keep(&config.node.data_dir) => return Err(error),
-            () = shutdown_signal(&mut interrupt, &mut terminate) => None,
+            () = signals.next() => None,
         };
         let Some(node) = started else { return Ok(()) };
         // The future may hold the lock, so it must outlive the shutdown.
         let mut locked = std::pin::pin!(damage::keep_locked(&config.node.data_dir));
         let ended = tokio::select! {
-            never = &mut locked => match never {},
-            () = shutdown_signal(&mut interrupt, &mut terminate) => Ok(()),
+            // A graceful shutdown would write files to the old path.
+            error = &mut locked => return Err(error),
+            () = signals.next() => Ok(()),
             removed = node.removed() => Err(anyhow::Error::from(removed)),
             error = timekeeping::keep(&config.node.data_dir) => Err(error),
         };
@@ -478,17 +478,10 @@ pub(crate) fn run(config: &Config, progress: Progress) -> Result<()> {
         };
         tokio::select! {
             () = shutdown => {}
-            () = shutdown_signal(&mut interrupt, &mut terminate) => {}
+            () = signals.next() => {}
         }
         ended
     });
     flush_log();
     ended
-}
-
-async fn shutdown_signal(interrupt: &mut Signal, terminate: &mut Signal) {
-    tokio::select! {
-        _ = interrupt.recv() => {}
-        _ = terminate.recv() => {}
-    }
 }

@@ -5,6 +5,7 @@ use std::fs;
 use mesh30k_tests::cli::unwrapped;
 use mesh30k_tests::member::Member;
 use mesh30k_tests::wait::{OUTCOME_TIMEOUT, wait_until};
+use rustix::process::Signal;
 
 #[track_caller]
 fn says(member: &Member, command: &str, code: i32, parts: &[&str]) {
@@ -68,8 +69,12 @@ fn members_need_no_keys_and_survive_move_and_restore() {
     );
 
     // The mesh makes blocks only if its single validator still signs after the move.
-    ana.node = None;
     fs::rename(ana.dir(), ana.shell.home().join("moved")).unwrap();
+    let stopped = ana.node.take().unwrap().ended();
+    assert!(
+        unwrapped(&stopped.stderr).contains("moved or deleted"),
+        "{stopped:?}"
+    );
     says(
         &ana,
         "status",
@@ -122,7 +127,11 @@ fn members_need_no_keys_and_survive_move_and_restore() {
         0,
         &["mesh30k join --dir"],
     );
-    cleo.resume();
+    // The test runner may ignore SIGHUP, as under `nohup`.
+    cleo.node = Some(
+        cleo.shell
+            .paste("node", "exec env --default-signal=HUP mesh30k join"),
+    );
     cleo.wait_ready();
     wait_until(
         "the restored member is seated with its new key",
@@ -145,4 +154,9 @@ fn members_need_no_keys_and_survive_move_and_restore() {
             }
         },
     );
+
+    // Closing the terminal stops a node gracefully.
+    let node = cleo.node.take().unwrap();
+    node.signal(Signal::HUP);
+    assert_eq!(node.ended().code, Some(0));
 }
