@@ -1,10 +1,14 @@
 //! Liveness checks and failover when choosing a node. They avoid waiting for the 30 s request
 //! timeout on a suspended or hung node.
 
+use std::thread;
 use std::time::Duration;
 
-use mesh30k_client::{ApiClient, Liveness};
+use mesh30k_api::problem::STARTING;
+use mesh30k_client::{ApiClient, ClientError, Liveness};
 use mesh30k_config::running::RunningTestnet;
+use mesh30k_ledger::types::SpanMs;
+use mesh30k_runtime::clock::monotonic;
 
 use crate::output::note;
 
@@ -12,6 +16,9 @@ use crate::output::note;
 const FAILOVER_AFTER: Duration = Duration::from_millis(500);
 /// Probe timeout when there is no other node to fail over to.
 const GIVE_UP_AFTER: Duration = Duration::from_secs(3);
+/// How long a command waits for a node that is starting.
+const START_MAX: SpanMs = SpanMs(60_000);
+const START_POLL: Duration = Duration::from_millis(200);
 
 /// The node did not answer a liveness probe in time.
 #[derive(Debug, thiserror::Error)]
@@ -46,6 +53,28 @@ pub(crate) fn first_responsive(testnet: &RunningTestnet) -> Result<ApiClient, Un
         }
     }
     responsive(&testnet.api)
+}
+
+/// Waits for up to [`START_MAX`] while the node is starting. The next request reports any failure.
+///
+/// `is_running` says whether the node's process exists, because it does not listen at once.
+pub(crate) fn wait_for_start(client: &ApiClient, is_running: &dyn Fn() -> bool) {
+    let is_starting = || match client.text("/readyz") {
+        Err(ClientError::Refused(problem)) => problem.kind == STARTING,
+        Err(ClientError::Unreachable { .. }) => is_running(),
+        _ => false,
+    };
+    if !is_starting() {
+        return;
+    }
+
+    note(format_args!(
+        "The node is starting; waiting up to {START_MAX} for it."
+    ));
+    let deadline = monotonic().plus_ms(START_MAX.0);
+    while is_starting() && monotonic() < deadline {
+        thread::sleep(START_POLL);
+    }
 }
 
 #[cfg(test)]

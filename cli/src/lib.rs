@@ -248,7 +248,17 @@ fn run(WithMode { command, mode }: WithMode<Command>, session: Session) -> anyho
         ownership::refuse_root(&home, &home)?;
     }
 
-    let session = session.with_mode(mode);
+    let mut session = session.with_mode(mode);
+    // Work can wait. A diagnosis or a freeze cannot.
+    session.waits_for_start = matches!(
+        command,
+        Command::Run(_)
+            | Command::Task(_)
+            | Command::Plan(_)
+            | Command::Ask(_)
+            | Command::Chat(_)
+            | Command::Model(_)
+    );
     let out = match command {
         Command::Run(command) => command.run(&session),
         Command::Task(command) => command.run(&session),

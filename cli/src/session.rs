@@ -65,6 +65,8 @@ pub(crate) struct Session {
     /// The members of a private mesh, fetched on first use.
     members: OnceLock<Result<Vec<MemberRow>, ClientError>>,
     mode: WriteMode,
+    /// Whether [`Self::client`] waits for a node that is starting.
+    pub(crate) waits_for_start: bool,
     /// Set once the file of `--offline` is written.
     written: OnceLock<()>,
 }
@@ -84,6 +86,7 @@ impl SessionArgs {
             client,
             members,
             mode: WriteMode::Send,
+            waits_for_start: false,
             written,
         }
     }
@@ -101,6 +104,13 @@ impl Session {
             (None, Some(testnet)) => failover::first_responsive(testnet)?,
             (None, None) => saved_token::default_client()?,
         };
+        if self.waits_for_start {
+            let is_running = || {
+                self.local_node()
+                    .is_some_and(|node| node.holder().is_some())
+            };
+            failover::wait_for_start(&client, &is_running);
+        }
         Ok(self.client.get_or_init(|| client).clone())
     }
 

@@ -62,7 +62,7 @@ kinds! {
     INTERNAL: "/problems/internal", INTERNAL_SERVER_ERROR, "Internal server error",
         "The node failed to process a valid request. See the node's log for details.";
     STARTING: problem::STARTING, SERVICE_UNAVAILABLE, "Node is starting",
-        "The node is starting. The `step` field shows the current step. Retry shortly.";
+        "The node is starting. `detail` shows the current step. Retry shortly.";
 }
 
 /// Returns all problem types.

@@ -36,7 +36,11 @@ pub(super) async fn health() -> &'static str {
 pub(super) async fn ready(State(state): State<ApiState>) -> Result<String, ApiError> {
     let missing = sentences(&state.not_ready());
     if !missing.is_empty() {
-        return Err(ApiError::unavailable(missing.join("; ")));
+        let detail = missing.join("; ");
+        return Err(match state.member() {
+            Ok(_) => ApiError::unavailable(detail),
+            Err(_) => ApiError::starting(detail),
+        });
     }
     let warnings = state
         .warnings()

@@ -4,7 +4,7 @@ use std::fs;
 
 use mesh30k_tests::cli::unwrapped;
 use mesh30k_tests::member::Member;
-use mesh30k_tests::wait::{OUTCOME_TIMEOUT, wait_until};
+use mesh30k_tests::wait::{OUTCOME_TIMEOUT, wait_closely, wait_until};
 use rustix::process::Signal;
 
 #[track_caller]
@@ -82,6 +82,13 @@ fn members_need_no_keys_and_survive_move_and_restore() {
         &["no longer exists", "mesh30k join --dir NEW"],
     );
     ana.node = Some(ana.shell.start(&["join", "--dir", "moved"]));
+    // A command waits for a node that is starting.
+    wait_closely("the API listens", OUTCOME_TIMEOUT, || {
+        ana.api()
+            .text("/healthz")
+            .map_err(|error| error.to_string())
+    });
+    ana.shell.run_ok("task list");
     ana.wait_ready();
     let ben = ana.add("ben");
     ana.prints("doctor", "ok native jobs are allowed for ben");
