@@ -24,6 +24,7 @@ fn members_need_no_keys_and_survive_move_and_restore() {
         "freeze --reason drill --duration 1.5h",
         "thaw --reason over",
         "wallet balance",
+        "wallet key show node",
         "doctor no-work",
         "doctor",
     ] {

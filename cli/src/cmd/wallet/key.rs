@@ -9,10 +9,11 @@ use mesh30k_keys::keystore::{KeyEntry, KeyKind};
 use mesh30k_ledger::key_policy::KeyPolicy;
 use mesh30k_ledger::keys::PublicKey;
 use serde::Serialize;
+use serde_json::json;
 
 use crate::output::or_dash;
 use crate::render::Output;
-use crate::session::Session;
+use crate::session::{NODE_KEY, Session};
 
 /// Create, add, list and rotate signing keys.
 #[derive(Subcommand)]
@@ -38,7 +39,7 @@ pub(crate) enum Key {
     /// Show a key's account and public key.
     #[command(after_help = "Example: mesh30k wallet key show alice")]
     Show {
-        /// Key name.
+        /// Key name, or `node` for the node's own key.
         name: String,
     },
 }
@@ -79,6 +80,9 @@ impl Key {
                 Ok(out)
             }
             Self::Rotate { name } => rotate::rotate(session, &keystore, &name.parse()?),
+            Self::Show { name } if name == NODE_KEY && !session.is_stored(&name) => {
+                show_node_key(session)
+            }
             Self::Show { name } => Ok(show(&keystore.show(&name.parse()?)?)),
         }
     }
@@ -115,4 +119,16 @@ fn show(entry: &KeyEntry) -> Output {
         kind => out.line(format!("  kind        {kind}")),
     }
     out
+}
+
+/// Shows the node's account key, which is not in the keystore.
+fn show_node_key(session: &Session) -> Result<Output> {
+    let key = session.public(NODE_KEY)?;
+    let account = session.account(NODE_KEY)?.to_string();
+    let row = json!({ "name": NODE_KEY, "kind": NODE_KEY, "account": account, "public_key": key });
+    let mut out = Output::new(&row);
+    out.line(NODE_KEY);
+    out.line(format!("  account     {account}"));
+    out.line(format!("  public key  {key}"));
+    Ok(out)
 }
