@@ -34,7 +34,10 @@ use crate::output::note;
 use crate::parameter_values;
 use crate::render::Output;
 use crate::session::{OPERATOR_KEY, Session};
-use crate::when::When;
+use crate::when::{DAY_MS, When};
+
+/// Default time for which an edition of the network file is valid.
+const EDITION_MS: u64 = 30 * DAY_MS;
 
 /// Create a public network and renew its network file.
 #[derive(Subcommand)]
@@ -142,9 +145,9 @@ pub(crate) struct Renew {
 #[derive(Args)]
 struct EditionArgs {
     /// Expiry time of this edition, such as 2027-03-01T08:00Z or +30d, within 90 days. Nodes cannot
-    /// join with an expired file.
-    #[arg(long, value_name = "TIME", default_value = "+30d")]
-    expires: When,
+    /// join with an expired file [default: +30d, or the limit for a test network]
+    #[arg(long, value_name = "TIME")]
+    expires: Option<When>,
     /// Time from which nodes can join [default: unchanged, or immediately for a new network]
     #[arg(long, value_name = "TIME")]
     starts: Option<When>,
@@ -234,7 +237,12 @@ impl Renew {
 
 impl EditionArgs {
     fn apply(&self, network: &mut NetworkDescription, now: TimeMs) -> Result<()> {
-        let expires = self.expires.resolve_at(now);
+        let expires = match (self.expires, network.latest_expiry()) {
+            (Some(expires), _) => expires.resolve_at(now),
+            // This is what the automatic renewal chooses.
+            (None, Some(latest)) if network.genesis.chain.is_test_network() => latest,
+            (None, _) => now.plus_ms(EDITION_MS),
+        };
         if let Some(starts) = self.starts {
             network.starts = starts.resolve_at(now);
         }

@@ -2,6 +2,7 @@
 
 use std::path::Path;
 
+use mesh30k_config::NetworkFile;
 use mesh30k_testnet::ports::Ports;
 use mesh30k_tests::cli::Background;
 use mesh30k_tests::wait::{OUTCOME_TIMEOUT, wait_until};
@@ -157,4 +158,10 @@ fn network_follows_its_server_to_a_new_address() {
         },
     );
     runs_a_task(&member, &newcomer);
+
+    let copy = "cp data/mesh30k/harbour-testnet/network.json .; mesh30k network renew network.json";
+    founder.shell.script_ok(copy);
+    let renewed = NetworkFile::read(&founder.shell.home().join("network.json")).unwrap();
+    let renewed = renewed.description();
+    assert_eq!(renewed.expiry(), renewed.latest_expiry());
 }
