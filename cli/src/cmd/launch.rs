@@ -20,7 +20,7 @@ use mesh30k_runtime::clock::wall_ms;
 use super::join::Launch;
 use super::network::publisher::{PUBLISH_KEY, dual_stack_wildcard};
 use super::network::seat_token::SeatToken;
-use super::network::test_network::{Host, chain_of, found};
+use super::network::test_network::{Host, PUBLIC_PORT, chain_of, found, set_pages};
 use super::node::{NodeArgs, with_environment};
 use crate::exit::UsageError;
 use crate::files::replace;
@@ -30,14 +30,10 @@ use crate::session::Session;
 use crate::when::DAY_MS;
 use crate::{claim, damage, parameter_values};
 
-/// Default port of the network file and the status page.
-const PUBLIC_PORT: u16 = 7480;
 /// Default peer limit. Every new node contacts this one first.
 const PEERS_MAX: usize = 512;
 /// Time for which a validator token is valid.
 const TOKEN_MS: u64 = DAY_MS;
-/// The entry for the status page in the network file's pages.
-const STATUS_PAGE: &str = "status";
 
 const HELP: &str = "Examples:
   mesh30k network launch harbour --address testnet.example.org
@@ -47,7 +43,8 @@ const HELP: &str = "Examples:
 Runs until Ctrl-C. Open TCP port 7430 for nodes, and 7480 for the network file
 and the status page. If the network already exists here, its node starts again,
 and new validator tokens are printed. That revokes the unused ones.
-Pass --address again if the address of this machine has changed.";
+Pass --address again if the address of this machine has changed.
+Behind a reverse proxy, pass --set network.public_url=URL.";
 
 #[derive(Args)]
 #[command(after_help = HELP)]
@@ -66,6 +63,7 @@ pub(crate) struct LaunchTestNetwork {
 }
 
 /// Where others reach the server.
+#[derive(PartialEq, Eq)]
 struct Endpoints {
     /// The node's multiaddress.
     p2p: String,
@@ -77,18 +75,15 @@ impl Endpoints {
     /// Returns the endpoints of `host` with the ports that `config` sets.
     fn of(host: &Host, config: &Config) -> Result<Self> {
         let p2p_port = p2p_port(config);
-        let public_port = config
-            .network
-            .publish()
-            .map_or(PUBLIC_PORT, |socket| socket.port());
-        if p2p_port == 0 || public_port == 0 {
+        let public_port = config.network.publish().map(|socket| socket.port());
+        if p2p_port == 0 || public_port == Some(0) {
             bail!(UsageError(format!(
                 "others cannot find port 0; set a fixed port in --listen and {PUBLISH_KEY}"
             )));
         }
         Ok(Self {
             p2p: host.multiaddress(p2p_port),
-            url: host.url(public_port),
+            url: host.public_url(config),
         })
     }
 
@@ -103,13 +98,7 @@ impl Endpoints {
                 *address = format!("{}/p2p/{peer}", self.p2p);
             }
         }
-        network.pages.insert(
-            NetworkFile::JOIN_PAGE.to_owned(),
-            format!("{}{NETWORK_FILE}", self.url),
-        );
-        network
-            .pages
-            .insert(STATUS_PAGE.to_owned(), self.url.clone());
+        set_pages(network, &self.url);
     }
 }
 
@@ -160,7 +149,7 @@ impl LaunchTestNetwork {
         run_node(launch, folder, &network, &endpoints)
     }
 
-    /// Runs the node of an existing network, and moves it if --address has changed.
+    /// Runs the node of an existing network, and moves it if its address or a port has changed.
     fn launch_again(
         &self,
         session: &Session,
@@ -170,20 +159,18 @@ impl LaunchTestNetwork {
         let chain = network.genesis().chain;
         let dir = folder.path().display().to_string();
         let saved = folder.settings(&network)?;
-        let announced = saved.clone().finish()?.p2p.announce;
-        let old = announced
-            .first()
-            .and_then(|address| Host::of_multiaddress(address))
-            .map(|(host, _)| host);
+        let before = with_environment(saved.clone())?.finish()?;
+        let old = Host::announced(&before);
         let advice = "p2p.announce names no address of this machine; pass --address";
         let host = self
             .address
             .as_ref()
             .or(old.as_ref())
             .ok_or_else(|| UsageError(advice.into()))?;
-        if Some(host) == old.as_ref() {
-            let endpoints =
-                Endpoints::of(host, &self.node.over(with_environment(saved)?)?.finish()?)?;
+        let (node, endpoints) = self.server_settings(host, saved)?;
+        if Some(host) == old.as_ref()
+            && Endpoints::of(host, &before).is_ok_and(|old| old == endpoints)
+        {
             let launch = Launch::new(session, &self.node, None, false)?;
             launch.screen.text(&format!(
                 "{chain} already exists in {dir}, and keeps its address and parameters"
@@ -197,7 +184,6 @@ impl LaunchTestNetwork {
                  this command again"
             )));
         }
-        let (node, endpoints) = self.server_settings(host, saved)?;
         let mut description = network.description().clone();
         endpoints.write_into(&mut description);
         // After a handover the edition stays. The file's contacts then lead new nodes to the new

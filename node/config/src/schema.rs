@@ -53,6 +53,8 @@ pub(super) enum Kind {
     Shares,
     /// A path or an HTTP(S) URL. Empty means "not set".
     Source,
+    /// An HTTP(S) URL without a query or a fragment. Empty means "not set".
+    Url,
     /// A grid zone. Empty means "not set".
     Zone,
     /// A list of grid zones.
@@ -135,6 +137,7 @@ impl Key {
             Kind::Shares => "shares like A=10,B=8,C=5".to_owned(),
             Kind::Checkpoint => "HEIGHT:BLOCK:EPOCH:VALIDATORS".to_owned(),
             Kind::Source => "a path or an https:// or http:// URL".to_owned(),
+            Kind::Url => "a URL like https://example.org/testnet/".to_owned(),
             Kind::Zone => "an Electricity Maps zone like US-CAL-CISO".to_owned(),
             Kind::Requesters => "a list of member names or accounts, or of the word all".to_owned(),
             Kind::Paths => "a list of absolute paths".to_owned(),
@@ -263,6 +266,7 @@ impl Key {
             {
                 Err(unexpected())
             }
+            Kind::Url if !text.is_empty() && !is_base_url(text) => Err(unexpected()),
             Kind::Requesters if !is_requester(text) => Err(unexpected()),
             Kind::Paths if !text.starts_with('/') => Err(unexpected()),
             Kind::Zone if text.is_empty() => Ok(()),
@@ -300,6 +304,11 @@ impl Key {
             reason,
         }
     }
+}
+
+fn is_base_url(text: &str) -> bool {
+    !text.contains(['?', '#', ' '])
+        && url::Url::parse(text).is_ok_and(|url| matches!(url.scheme(), "http" | "https"))
 }
 
 impl Value {

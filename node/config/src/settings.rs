@@ -71,6 +71,8 @@ pub struct NetworkSettings {
     ends_ms: u64,
     /// The address of the public HTTP port as text, or empty.
     publish: String,
+    /// The URL at which others reach that port, or empty.
+    pub public_url: String,
 }
 
 impl NetworkSettings {

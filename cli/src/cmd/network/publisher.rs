@@ -29,6 +29,7 @@ use mesh30k_server::{PublicFiles, serve_public};
 
 use super::mirrors::{self, Mirror};
 use super::seat_token::SeatToken;
+use super::test_network::{Host, set_pages};
 use super::{checkpoint, page};
 use crate::exit::UsageError;
 use crate::files::replace;
@@ -57,6 +58,8 @@ struct Publisher {
     network: NetworkFile,
     /// The validators' addresses, which are served with it.
     contacts: Vec<String>,
+    /// The URL of the public port, if the configuration determines it.
+    url: Option<String>,
     /// The first proposal that has not been examined, once the node has answered.
     next_proposal: Option<u64>,
     /// The latest proposal whose token was redeemed, so that its vote can be retried.
@@ -70,7 +73,10 @@ pub(crate) fn start(config: &Config) -> Result<()> {
     let client = ApiClient::new(&config.api.listen.to_string());
     let thread = thread::Builder::new().name("publisher".into());
     if let Some(address) = config.network.publish() {
-        let publisher = Publisher::open(client, folder, address, Vec::new())?;
+        let publisher = Publisher {
+            url: Host::announced(config).map(|host| host.public_url(config)),
+            ..Publisher::open(client, folder, address, Vec::new())?
+        };
         thread
             .spawn(move || publisher.run())
             .context("starting a thread")?;
@@ -153,6 +159,7 @@ impl Publisher {
             files,
             network,
             contacts,
+            url: None,
             next_proposal: None,
             admitted: None,
         };
@@ -262,6 +269,11 @@ impl Publisher {
                 self.publish(file.clone());
             }
         }
+        if let Some(moved) = self.moved_edition(&operators)? {
+            replace(&path, &moved.to_json())?;
+            self.publish(moved);
+        }
+
         let status = self.client.status()?;
         // After an outage, this failure repeats the attempt until the first new block is final.
         let age_ms = status.clock.0.abs_diff(status.final_time.0);
@@ -287,6 +299,26 @@ impl Publisher {
             self.publish(next);
         }
         Ok(())
+    }
+
+    /// Returns an edition with this server's URL, if the founder has changed the URL and is still
+    /// the operator.
+    fn moved_edition(&self, operators: &Operators) -> Result<Option<NetworkFile>> {
+        let Some(url) = &self.url else {
+            return Ok(None);
+        };
+        if !mirrors::is_mirrored(&self.network)
+            || operators.keys != self.network.genesis().operators.keys
+        {
+            return Ok(None);
+        }
+
+        let mut moved = self.network.description().clone();
+        set_pages(&mut moved, url);
+        if moved == *self.network.description() {
+            return Ok(None);
+        }
+        Ok(moved.sign_alone(&self.key()?)?)
     }
 
     fn publish(&mut self, network: NetworkFile) {

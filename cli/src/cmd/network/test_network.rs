@@ -4,8 +4,8 @@ use std::net::IpAddr;
 use std::str::FromStr;
 
 use anyhow::{Context as _, Result};
-use mesh30k_config::NetworkDescription;
 use mesh30k_config::founding::{self, FoundingValidator, SOLE_FOUNDER_NAME};
+use mesh30k_config::{Config, NetworkDescription, NetworkFile};
 use mesh30k_ledger::features::governance::ParameterChange;
 use mesh30k_ledger::types::{ChainId, TimeMs};
 use mesh30k_membership::probe::place_of;
@@ -13,6 +13,12 @@ use mesh30k_membership::probe::place_of;
 use super::founding::check_parameters;
 use super::introduction::{Introduction, Role};
 use crate::exit::UsageError;
+use crate::node_dir::NETWORK_FILE;
+
+/// Default port of the network file and the status page.
+pub(crate) const PUBLIC_PORT: u16 = 7480;
+/// The entry for the status page in the network file's pages.
+const STATUS_PAGE: &str = "status";
 
 /// The public IP address or DNS name of a server.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -30,6 +36,24 @@ impl Host {
             host.trim_matches(['[', ']']).parse().ok()?,
             port.parse().ok()?,
         ))
+    }
+
+    /// Returns the host that a node announces, if any.
+    pub(crate) fn announced(config: &Config) -> Option<Self> {
+        Self::of_multiaddress(config.p2p.announce.first()?).map(|(host, _)| host)
+    }
+
+    /// Returns the URL at which others reach this server's public port, with a final slash.
+    pub(crate) fn public_url(&self, config: &Config) -> String {
+        let network = &config.network;
+        match network.public_url.trim_end_matches('/') {
+            "" => self.url(
+                network
+                    .publish()
+                    .map_or(PUBLIC_PORT, |socket| socket.port()),
+            ),
+            proxy => format!("{proxy}/"),
+        }
     }
 
     pub(crate) const fn is_ipv6(&self) -> bool {
@@ -70,6 +94,17 @@ impl FromStr for Host {
             )),
         }
     }
+}
+
+/// Links the network file and the status page to a [`Host::public_url`].
+pub(crate) fn set_pages(network: &mut NetworkDescription, url: &str) {
+    network.pages.extend([
+        (
+            NetworkFile::JOIN_PAGE.to_owned(),
+            format!("{url}{NETWORK_FILE}"),
+        ),
+        (STATUS_PAGE.to_owned(), url.to_owned()),
+    ]);
 }
 
 /// Appends `-testnet` to a name that does not say so already.

@@ -99,6 +99,15 @@ pub(crate) const KEYS: &[Key] = &[
          only a validator of a test network serves them, on the port of p2p.listen plus 50.",
     ),
     key(
+        "network.public_url",
+        Kind::Url,
+        r#""""#,
+        "",
+        "URL of a reverse proxy for network.publish, which the founder of a test network puts in \
+         the network file. If empty, the URL has the announced host and the port of \
+         network.publish.",
+    ),
+    key(
         "node.data_dir",
         Kind::Text,
         r#""""#,

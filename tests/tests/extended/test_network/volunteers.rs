@@ -2,6 +2,7 @@
 
 use std::path::Path;
 
+use mesh30k_client::ApiClient;
 use mesh30k_config::NetworkFile;
 use mesh30k_testnet::ports::Ports;
 use mesh30k_tests::cli::Background;
@@ -164,4 +165,20 @@ fn network_follows_its_server_to_a_new_address() {
     let renewed = NetworkFile::read(&founder.shell.home().join("network.json")).unwrap();
     let renewed = renewed.description();
     assert_eq!(renewed.expiry(), renewed.latest_expiry());
+
+    // The file follows the configuration, also when a service starts the node with `join`.
+    server.interrupt();
+    let _server = ready(
+        &founder,
+        "mesh30k join --set network.public_url=http://127.0.0.3:1/mesh",
+    );
+    let public = ApiClient::new(&format!("127.0.0.2:{public}"));
+    wait_until(
+        "the file names the proxy",
+        OUTCOME_TIMEOUT,
+        || match public.text("/network.json") {
+            Ok(file) if file.contains("http://127.0.0.3:1/mesh/network.json") => Ok(()),
+            other => Err(format!("{other:?}")),
+        },
+    );
 }
