@@ -56,7 +56,7 @@ macro_rules! operations {
             }
 
             /// Executes the operation. On error, the caller rolls back its writes.
-            pub(crate) fn apply(&self, working: &mut WorkingState<'_>, call: &Call<'_>) -> Result<Effect, ExecError> {
+            pub(crate) fn apply(&self, working: &mut WorkingState<'_>, call: &Call) -> Result<Effect, ExecError> {
                 match self { $(Self::$operation(op) => Ok(op.apply(working, call)?.into()),)* }
             }
         }
@@ -185,9 +185,18 @@ impl Operation {
         )
     }
 
-    /// Returns whether the operation also needs operator signatures.
+    /// Returns whether this is a command that needs the operators' signatures, and nothing else.
     pub const fn needs_operators(&self) -> bool {
         matches!(self, Self::Freeze(_) | Self::Thaw(_))
+    }
+
+    /// Returns the account that sends this operation when the keys of `own` sign it.
+    pub const fn sender(&self, own: AccountId) -> AccountId {
+        if self.needs_operators() {
+            AccountId::OPERATORS
+        } else {
+            own
+        }
     }
 }
 

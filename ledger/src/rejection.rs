@@ -82,6 +82,10 @@ rejections! {
         /// The nonce is higher than the account's next nonce.
         13 "nonce_ahead" NonceAhead { found: u64, expected: u64 }
             => "nonce {found} is too high; submit the transaction with nonce {expected} first";
+        /// Too few operators signed a freeze or thaw.
+        55 "not_enough_operators" NotEnoughOperators { found: u64, threshold: u64 }
+            => "this command requires {threshold} operator signatures but has {found}; add the \
+                missing signatures";
         /// In a private mesh, only the account of a member's node may send transactions.
         85 "not_member" NotMember(account: AccountId)
             => "account {account} is not a member of this private mesh; \
@@ -228,10 +232,6 @@ rejections! {
         54 "no_voting_power" NoVotingPower(account: AccountId)
             => "account {account} has no voting power; only funds held (in a private mesh, \
                 members) since the opening of the proposal count";
-        /// Too few operators signed a freeze or thaw.
-        55 "not_enough_operators" NotEnoughOperators { found: u64, threshold: u64 }
-            => "this command requires {threshold} operator signatures but has {found}; add the \
-                missing signatures";
         /// The sector, cluster or agent does not exist.
         56 "unknown_scope" UnknownScope(scope: Scope)
             => "{scope} does not exist; check the id";

@@ -9,6 +9,7 @@ use crate::codec::{CodecError, decode, encode, encode_into};
 use crate::key_policy::KeyPolicy;
 use crate::keys::SecretKey;
 use crate::operation::Operation;
+use crate::rejection::{Field, Rejection, within};
 use crate::signing::{ChainContext, Domain, KeyedSignature};
 use crate::types::{AccountId, ChainId, Hash, HashContext, PurposeHasher, TimeMs, TxId, Uftns};
 
@@ -21,9 +22,11 @@ static MESSAGE: HashContext =
 
 /// Maximum size of an encoded signed transaction, in bytes.
 pub const MAX_TRANSACTION_BYTES: usize = 128 * 1_024;
+/// The same for a freeze or thaw, which pays no fee. It has room for all operators' signatures.
+pub const MAX_COMMAND_BYTES: usize = 4 * 1_024;
 /// Maximum weight of a transaction. Enough for a full batch of registrations or payments.
 pub const MAX_TRANSACTION_WEIGHT: u64 = 8_000;
-/// Maximum number of signatures in one list: a full key policy plus all operators.
+/// Maximum number of signatures in one list.
 pub const MAX_SIGNATURES: usize = 32;
 
 /// The hashes of a signed transaction, computed together.
@@ -86,7 +89,7 @@ pub struct Transaction {
 pub struct SignedTransaction {
     /// The unsigned transaction.
     pub tx: Transaction,
-    /// Signatures by the account's keys, and by operators if the operation needs them, in strictly
+    /// Signatures by the account's keys, or by the operators for a freeze or thaw, in strictly
     /// ascending key order.
     pub signatures: Vec<KeyedSignature>,
     /// Signatures by the sponsor's keys, in strictly ascending key order.
@@ -228,6 +231,65 @@ impl SignedTransaction {
     pub fn digests(&self) -> Digests {
         Digester::new().digests(self)
     }
+}
+
+/// Checks the stateless size limits of a transaction whose encoded length is `bytes`.
+pub(crate) fn check_size(signed: &SignedTransaction, bytes: usize) -> Result<(), Rejection> {
+    for list in [&signed.signatures, &signed.sponsor_signatures] {
+        if list.len() > MAX_SIGNATURES {
+            return Err(Rejection::TooManySignatures {
+                found: list.len() as u64,
+                max: MAX_SIGNATURES as u64,
+            });
+        }
+    }
+    let bytes_max = if signed.tx.op.needs_operators() {
+        MAX_COMMAND_BYTES
+    } else {
+        MAX_TRANSACTION_BYTES
+    };
+    if bytes > bytes_max {
+        return Err(Rejection::TooLarge {
+            bytes: bytes as u64,
+            max: bytes_max as u64,
+        });
+    }
+    within(Field::Weight, signed.tx.weight(), 0, MAX_TRANSACTION_WEIGHT)
+}
+
+/// Runs the checks that need only the chain context. The caller has already checked the size.
+pub(crate) fn check_stateless(
+    signed: &SignedTransaction,
+    context: &ChainContext,
+) -> Result<(), Rejection> {
+    let tx = &signed.tx;
+    if tx.context() != *context {
+        return Err(Rejection::WrongChain {
+            found: tx.chain,
+            expected: context.chain,
+        });
+    }
+    for list in [&signed.signatures, &signed.sponsor_signatures] {
+        for (before, after) in list.iter().zip(list.iter().skip(1)) {
+            if before.key >= after.key {
+                return Err(Rejection::SignatureOrder(after.key));
+            }
+        }
+    }
+    if (tx.sponsor.is_some() && !tx.op.is_sponsorable())
+        || (tx.sponsor.is_none() && !signed.sponsor_signatures.is_empty())
+    {
+        return Err(Rejection::SponsorNotAllowed);
+    }
+    if tx.account != tx.op.sender(tx.account)
+        && let Some(keyed) = signed.signatures.first()
+    {
+        return Err(Rejection::UnauthorisedKey {
+            key: keyed.key,
+            account: tx.account,
+        });
+    }
+    Ok(())
 }
 
 /// Computes the digests of many transactions, reusing its buffer and hashers.

@@ -7,7 +7,7 @@ use clap::Args;
 use mesh30k_api::transactions::TransactionRow;
 use mesh30k_client::wallet::WalletError;
 use mesh30k_ledger::operation::{Freeze as FreezeOperation, Operation, Thaw as ThawOperation};
-use mesh30k_ledger::types::{Scope, SpanMs};
+use mesh30k_ledger::types::{AccountId, Scope, SpanMs};
 use mesh30k_membership_core::freeze::HALTED_AFTER_MS;
 
 use crate::exit::RefusedError;
@@ -93,7 +93,7 @@ fn send(session: &Session, key: &str, op: Operation) -> Result<Option<Transactio
     if session.is_dry_run() || session.is_offline() {
         return session.submit(key, op);
     }
-    session.warn_of_open_files(key)?;
+    session.warn_of_superseded(AccountId::OPERATORS)?;
     let wallet = session.wallet(key)?;
     let status = wallet.client().status()?;
     let now = status.mesh_time();
@@ -112,7 +112,7 @@ fn send(session: &Session, key: &str, op: Operation) -> Result<Option<Transactio
         }
     });
     match recorded {
-        Err(WalletError::NotFinal { .. }) if is_freeze || is_stalled => Ok(accepted),
+        Err(WalletError::NotFinal { .. }) => Ok(accepted),
         recorded => Ok(Some(recorded?)),
     }
 }
@@ -148,28 +148,24 @@ fn submit(session: &Session, key: &str, op: Operation) -> Result<Output> {
             _ => error,
         }
     });
-    let Some(row) = submitted? else {
-        return Ok(Output::empty());
-    };
+    Ok(submitted?.map_or_else(Output::empty, |row| report(name, row)))
+}
+
+/// Reports a freeze or thaw that the node has accepted.
+pub(crate) fn report(name: &str, row: TransactionRow) -> Output {
     let mut out = Output::new(&row);
     let id = row.id;
-    match row.height {
-        Some(height) => {
-            out.line(format!(
-                "{}; recorded in block {height} as {id}",
-                row.outcome.unwrap_or_default()
-            ));
-        }
-        None => {
-            out.line(format!(
-                "connected nodes apply the {name}, but the ledger has not recorded it yet as {id}"
-            ));
-            out.note(format_args!(
-                "A node that restarts forgets it. If the ledger makes no block within an hour, \
-                 repeat the {name} when it resumes. `mesh30k status` shows the freezes and the \
-                 state of the ledger."
-            ));
-        }
+    if let (Some(height), Some(outcome)) = (row.height, row.outcome) {
+        out.line(format!("{outcome}; recorded in block {height} as {id}"));
+        return out;
     }
-    Ok(out)
+
+    out.line(format!(
+        "this node has accepted the {name}, but the ledger has not recorded it yet as {id}"
+    ));
+    out.note(format_args!(
+        "Each node that receives the {name} passes it on, and records it when the ledger resumes. \
+         Run `mesh30k status` on a node to see which freezes it applies."
+    ));
+    out
 }

@@ -7,6 +7,7 @@ use anyhow::{Result, ensure};
 use mesh30k_api::transactions::{DryRunRow, TransactionRow};
 use mesh30k_client::transaction_file::{DraftOptions, OpenFiles, TransactionFile};
 use mesh30k_ledger::operation::Operation;
+use mesh30k_ledger::types::AccountId;
 use serde_json::json;
 
 use super::{FINAL_TIMEOUT, Session, WriteMode};
@@ -59,8 +60,8 @@ impl Session {
                 return Ok(Some(self.wallet(key)?.execute(op, FINAL_TIMEOUT)?));
             }
             WriteMode::DryRun => {
-                self.warn_of_open_files(key)?;
                 let (file, row) = self.simulate(key, &op)?;
+                self.warn_of_superseded(file.transaction().account)?;
                 emit(dry_run_report(&file, &row))?;
             }
             WriteMode::Offline { path, options } => {
@@ -121,7 +122,7 @@ impl Session {
         let (account, policy) = self.sender(key)?;
         // The simulation sees only final transactions, so it must not skip the nonces of pending
         // ones.
-        let next_nonce = || anyhow::Ok(client.account(&account)?.next_nonce);
+        let next_nonce = || anyhow::Ok(client.account(&op.sender(account))?.next_nonce);
         retry_if_nonce_is_used(next_nonce, |nonce| {
             let options = DraftOptions {
                 valid_ms: None,
@@ -153,7 +154,7 @@ impl Session {
         let shown = path.display();
         // A rejection is only a warning, because the state may change before the file is submitted.
         let simulated = file.simulate(&client)?;
-        if !simulated.succeeded && tx.nonce == client.account(&account)?.next_nonce {
+        if !simulated.succeeded && tx.nonce == client.account(&tx.account)?.next_nonce {
             note(format_args!(
                 "Warning: the ledger would reject this transaction now: {}.",
                 simulated.outcome
@@ -198,9 +199,17 @@ impl Session {
     /// Warns if the next transaction of `key` takes the nonce of a file that is still collecting
     /// signatures.
     pub(crate) fn warn_of_open_files(&self, key: &str) -> Result<()> {
+        match self.sender(key) {
+            Ok((account, _)) => self.warn_of_superseded(account),
+            // The caller reports an unusable key with better advice.
+            Err(_) => Ok(()),
+        }
+    }
+
+    /// Like [`Self::warn_of_open_files`], but takes the account.
+    pub(crate) fn warn_of_superseded(&self, account: AccountId) -> Result<()> {
         let client = self.client()?;
-        // If the key is unusable, the caller reports that with better advice.
-        if let (Ok(files), Ok((account, _))) = (self.open_files(), self.sender(key)) {
+        if let Ok(files) = self.open_files() {
             for warning in files.superseded_by_next(&client, account) {
                 note(warning);
             }

@@ -11,9 +11,11 @@ use mesh30k_client::transaction_file::{DraftOptions, VALIDITY_MAX_MS};
 
 use crate::when::{MINUTE_MS, Span};
 
+/// These have no `--valid-for`. One that expired while it was pending would hold up later ones.
+const FREEZES: (&str, &str) = ("", "freeze thaw");
 /// The commands that have both options, as subcommand names under a common parent.
 const WRITES: [(&str, &str); 11] = [
-    ("", "freeze thaw"),
+    FREEZES,
     ("task escrow", "cancel"),
     ("mesh member", "remove"),
     ("wallet", "send faucet"),
@@ -122,9 +124,12 @@ fn add_options(parent: Command, path: &str) -> Command {
         if !is_listed(&WRITES, path, &name) {
             return add_options(command, &join(path, &name));
         }
-        let validity =
-            "Time limit to sign and submit the file [default: 12h, or 1h for a freeze or thaw]";
-        command.args([
+        let validity = "Time limit to sign and submit the file [default: 12h]";
+        let valid_for = option("valid_for", "valid-for", validity)
+            .value_name("DURATION")
+            .value_parser(Span::within(MINUTE_MS, VALIDITY_MAX_MS))
+            .requires("offline");
+        let command = command.args([
             dry_run(),
             option(
                 "offline",
@@ -134,10 +139,6 @@ fn add_options(parent: Command, path: &str) -> Command {
             .value_name("FILE")
             .value_parser(value_parser!(PathBuf))
             .conflicts_with("dry_run"),
-            option("valid_for", "valid-for", validity)
-                .value_name("DURATION")
-                .value_parser(Span::within(MINUTE_MS, VALIDITY_MAX_MS))
-                .requires("offline"),
             option(
                 "nonce",
                 "nonce",
@@ -146,7 +147,12 @@ fn add_options(parent: Command, path: &str) -> Command {
             .value_name("N")
             .value_parser(value_parser!(u64))
             .requires("offline"),
-        ])
+        ]);
+        if is_listed(&[FREEZES], path, &name) {
+            command
+        } else {
+            command.arg(valid_for)
+        }
     })
 }
 
@@ -165,12 +171,16 @@ fn mode_of(parent: &ArgMatches, path: &str) -> WriteMode {
     if !is_write {
         return WriteMode::Send;
     }
-    let Some(path) = matches.get_one::<PathBuf>("offline") else {
+    let Some(file) = matches.get_one::<PathBuf>("offline") else {
         return WriteMode::Send;
     };
-    let valid_ms = matches.get_one::<Span>("valid_for").map(|span| span.ms);
+    let valid_ms = if is_listed(&[FREEZES], path, name) {
+        None
+    } else {
+        matches.get_one::<Span>("valid_for").map(|span| span.ms)
+    };
     WriteMode::Offline {
-        path: path.clone(),
+        path: file.clone(),
         options: DraftOptions {
             valid_ms,
             nonce: matches.get_one("nonce").copied(),

@@ -270,7 +270,7 @@ impl World {
     }
 
     fn transactions(&self, sender: &Party, op: &Operation, copies: u64) -> Vec<SignedTransaction> {
-        let account = sender.account;
+        let account = op.sender(sender.account);
         let keys = self.keys(sender, &sender.account);
         let first = query::next_nonce(&self.state, &account).unwrap();
         let transaction = |nonce| SignedTransaction {

@@ -10,13 +10,11 @@ use crate::operation::{Effect, Operation};
 use crate::operators::Operators;
 use crate::outcome::Outcome;
 use crate::records::Account;
-use crate::rejection::{Field, Rejection, Severity, within};
-use crate::signing::{ChainContext, KeyedSignature};
+use crate::rejection::{Rejection, Severity};
+use crate::signing::KeyedSignature;
 use crate::state::StateError;
 use crate::state_fee::Growth;
-use crate::transaction::{
-    MAX_SIGNATURES, MAX_TRANSACTION_BYTES, MAX_TRANSACTION_WEIGHT, SignedTransaction,
-};
+use crate::transaction::{MAX_TRANSACTION_WEIGHT, SignedTransaction, check_stateless};
 use crate::types::{AccountId, Scope, TxId, Uftns};
 use crate::working::{Call, ExecError, WorkingState};
 
@@ -87,7 +85,6 @@ fn apply(
         account: tx.account,
         id,
         sponsor: tx.sponsor,
-        signatures: &signed.signatures,
     };
     let effect = tx.op.apply(working, &call)?;
     let quote = Quote::of_operation(working, tx)?;
@@ -127,49 +124,6 @@ fn charge_state_fee(
     Ok(total)
 }
 
-/// Checks the stateless size limits of a transaction whose encoded length is `bytes`.
-pub(crate) fn check_size(signed: &SignedTransaction, bytes: usize) -> Result<(), Rejection> {
-    for list in [&signed.signatures, &signed.sponsor_signatures] {
-        if list.len() > MAX_SIGNATURES {
-            return Err(Rejection::TooManySignatures {
-                found: list.len() as u64,
-                max: MAX_SIGNATURES as u64,
-            });
-        }
-    }
-    if bytes > MAX_TRANSACTION_BYTES {
-        return Err(Rejection::TooLarge {
-            bytes: bytes as u64,
-            max: MAX_TRANSACTION_BYTES as u64,
-        });
-    }
-    within(Field::Weight, signed.tx.weight(), 0, MAX_TRANSACTION_WEIGHT)
-}
-
-/// Runs the checks that need only the chain context. The caller has already checked the size.
-fn check_stateless(signed: &SignedTransaction, context: &ChainContext) -> Result<(), Rejection> {
-    let tx = &signed.tx;
-    if tx.context() != *context {
-        return Err(Rejection::WrongChain {
-            found: tx.chain,
-            expected: context.chain,
-        });
-    }
-    for list in [&signed.signatures, &signed.sponsor_signatures] {
-        for (before, after) in list.iter().zip(list.iter().skip(1)) {
-            if before.key >= after.key {
-                return Err(Rejection::SignatureOrder(after.key));
-            }
-        }
-    }
-    if (tx.sponsor.is_some() && !tx.op.is_sponsorable())
-        || (tx.sponsor.is_none() && !signed.sponsor_signatures.is_empty())
-    {
-        return Err(Rejection::SponsorNotAllowed);
-    }
-    Ok(())
-}
-
 /// Checks the signing keys, expiry and nonce. Does not verify the signatures themselves.
 pub(crate) fn authorize(
     working: &WorkingState<'_>,
@@ -177,31 +131,28 @@ pub(crate) fn authorize(
 ) -> Result<(), ExecError> {
     check_stateless(signed, &working.chain.context)?;
     let tx = &signed.tx;
-    if working.kind().is_membership_closed() {
+    let is_command = tx.op.needs_operators();
+    if working.kind().is_membership_closed() && !is_command {
         for account in std::iter::once(&tx.account).chain(&tx.sponsor) {
             working.must_be_member(account)?;
         }
     }
     let account = working.peek_account(&tx.account)?;
-    let operators = tx.op.needs_operators().then_some(&working.chain.operators);
-    check_keys(
-        &tx.account,
-        account.as_deref(),
-        signed.policy.as_ref(),
-        &signed.signatures,
-        operators,
-    )?;
+    if is_command {
+        check_operators(&working.chain.operators, &signed.signatures)?;
+    } else {
+        check_keys(
+            &tx.account,
+            account.as_deref(),
+            signed.policy.as_ref(),
+            &signed.signatures,
+        )?;
+    }
     let mut payer_exists = account.is_some();
     if let Some(sponsor) = &tx.sponsor {
         let record = working.peek_account(sponsor)?;
         payer_exists = record.is_some();
-        check_keys(
-            sponsor,
-            record.as_deref(),
-            None,
-            &signed.sponsor_signatures,
-            None,
-        )?;
+        check_keys(sponsor, record.as_deref(), None, &signed.sponsor_signatures)?;
     }
     if working.now > tx.valid_until {
         return Err(Rejection::Expired {
@@ -210,7 +161,7 @@ pub(crate) fn authorize(
         }
         .into());
     }
-    if !payer_exists {
+    if !payer_exists && !is_command {
         let rejection = match tx.sponsor {
             Some(sponsor) => Rejection::UnknownSponsor(sponsor),
             None => Rejection::UnknownAccount(tx.account),
@@ -248,27 +199,36 @@ fn policy_of<'a>(
         .map(Cow::Owned)
 }
 
+/// Counts the signatures of the current operators. That of a former operator does no harm.
+fn check_operators(operators: &Operators, signatures: &[KeyedSignature]) -> Result<(), Rejection> {
+    let found = signatures
+        .iter()
+        .filter(|keyed| operators.keys.contains(&keyed.key))
+        .count() as u64;
+    let threshold = u64::from(operators.threshold);
+    if found < threshold {
+        return Err(Rejection::NotEnoughOperators { found, threshold });
+    }
+    Ok(())
+}
+
 fn check_keys(
     id: &AccountId,
     account: Option<&Account>,
     revealed: Option<&KeyPolicy>,
     signatures: &[KeyedSignature],
-    operators: Option<&Operators>,
 ) -> Result<(), Rejection> {
     let policy =
         policy_of(id, account, revealed, signatures).ok_or(Rejection::UnknownPolicy(*id))?;
-    // Keys are in strictly ascending order, so no key is counted twice.
-    let mut own = 0_u64;
-    for keyed in signatures {
-        if policy.contains(&keyed.key) {
-            own = own.saturating_add(1);
-        } else if !operators.is_some_and(|operators| operators.keys.contains(&keyed.key)) {
-            return Err(Rejection::UnauthorisedKey {
-                key: keyed.key,
-                account: *id,
-            });
-        }
+    if let Some(keyed) = signatures.iter().find(|keyed| !policy.contains(&keyed.key)) {
+        return Err(Rejection::UnauthorisedKey {
+            key: keyed.key,
+            account: *id,
+        });
     }
+
+    // Keys are in strictly ascending order, so no key is counted twice.
+    let own = signatures.len() as u64;
     let threshold = u64::from(policy.threshold);
     if own < threshold {
         return Err(Rejection::BelowThreshold {
@@ -316,9 +276,12 @@ fn charge(
 }
 
 fn fee_of(working: &WorkingState<'_>, signed: &SignedTransaction) -> Result<Uftns, StateError> {
+    let op = &signed.tx.op;
+    if op.needs_operators() {
+        return Ok(Uftns::ZERO);
+    }
     // Members start without funds. If they vote for fees, they must still be able to get funds and
     // to govern the mesh.
-    let op = &signed.tx.op;
     if !working.kind().is_work_paid()
         && (op.passes_global_freeze() || matches!(op, Operation::ClaimFaucet(_)))
     {

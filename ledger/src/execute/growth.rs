@@ -139,7 +139,7 @@ pub(super) fn of_envelope(
     signed: &SignedTransaction,
     fee: Uftns,
 ) -> Result<Growth, StateError> {
-    if allowance_bytes(working).is_none() {
+    if allowance_bytes(working).is_none() || signed.tx.op.needs_operators() {
         return Ok(Growth::default());
     }
     let tx = &signed.tx;

@@ -48,7 +48,7 @@ use crate::records::Tip;
 use crate::rejection::{Rejection, Severity};
 use crate::smt;
 use crate::state::{ChangeSet, StateError, StateRead, keyspace};
-use crate::transaction::{Digester, Digests};
+use crate::transaction::{Digester, Digests, check_size};
 use crate::types::{AccountId, BlockId, Epoch, Hash, Height, NodeId, Round, TimeMs, TxId};
 use crate::working::WorkingState;
 use crate::working::leap::Leap;
@@ -427,7 +427,7 @@ fn check_transactions(
     }
     let mut items = Vec::with_capacity(block.transactions.len());
     for (index, (signed, digests)) in block.transactions.iter().zip(digests).enumerate() {
-        envelope::check_size(signed, digests.bytes)
+        check_size(signed, digests.bytes)
             .map_err(|rejection| BlockError::VoidTransaction { index, rejection })?;
         items.extend(
             signed

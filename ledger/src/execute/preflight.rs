@@ -13,7 +13,7 @@ use crate::outcome::Outcome;
 use crate::rejection::Rejection;
 use crate::signing::KeyedSignature;
 use crate::state::{StateError, StateRead};
-use crate::transaction::{Digester, Digests, SignedTransaction, Transaction};
+use crate::transaction::{Digester, Digests, SignedTransaction, Transaction, check_size};
 use crate::types::{AccountId, Hash, TimeMs, Uftns};
 use crate::working::{Call, ExecError, WorkingState};
 
@@ -203,7 +203,7 @@ fn assess_one(
     digests: &Digests,
     exempt: &ExemptNonces,
 ) -> Result<Assessment, ExecError> {
-    envelope::check_size(signed, digests.bytes)?;
+    check_size(signed, digests.bytes)?;
     let tx = &signed.tx;
     match envelope::authorize(working, signed) {
         // Accept a future nonce, except in a sponsored transaction. A sponsored new node sends one
@@ -239,14 +239,14 @@ pub fn urgency(
 ) -> Result<Urgency, StateError> {
     let tx = &signed.tx;
     let urgency = Urgency::claimed_by(&signed.tx.op);
-    if urgency == Urgency::None {
+    // Only the operators can send a command, and one that fails still holds up their next.
+    if matches!(urgency, Urgency::None | Urgency::Order) {
         return Ok(urgency);
     }
     let call = Call {
         account: tx.account,
         id: signed.id(),
         sponsor: tx.sponsor,
-        signatures: &signed.signatures,
     };
     let mut working = open(state, now)?;
     let next_nonce = working
@@ -334,7 +334,7 @@ fn keyed(
 /// transaction with a future nonce is moved after the sender's earlier transactions.
 ///
 /// During a global freeze, a frozen transaction waits, unless it holds up one of its sender's
-/// exempt transactions, such as the thaw. It is then selected, so that the ledger rejects it and
+/// exempt transactions, such as a vote. It is then selected, so that the ledger rejects it and
 /// uses up its nonce.
 pub fn select(
     state: &dyn StateRead,
@@ -410,7 +410,7 @@ fn admit(
     signed: &SignedTransaction,
     digests: &Digests,
 ) -> Result<Result<(), Rejection>, StateError> {
-    if let Err(rejection) = envelope::check_size(signed, digests.bytes) {
+    if let Err(rejection) = check_size(signed, digests.bytes) {
         return Ok(Err(rejection));
     }
     match envelope::authorize(working, signed)

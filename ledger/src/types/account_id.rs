@@ -62,6 +62,10 @@ pub enum AddressError {
 }
 
 impl AccountId {
+    /// The sender of every freeze and thaw. No key derives this id, and the operators sign for it.
+    /// Its nonce counts their commands, so that each executes once and in order.
+    pub const OPERATORS: Self = Self(*b"mesh30k operators v1");
+
     /// Creates an id from the first 20 bytes of a hash.
     pub fn from_hash(hash: &Hash) -> Self {
         let mut bytes = [0; 20];

@@ -79,11 +79,10 @@ fn only_executable_transactions_are_urgent() {
         until: world.now().plus_ms(60_000),
     });
     assert_eq!(urgency(&world, &operator(), freeze.clone()), Urgency::Order);
-    assert_eq!(
-        urgency(&world, &bob(), freeze),
-        Urgency::None,
-        "bob is no operator"
-    );
+    assert!(matches!(
+        assessed(&world, world.signed(&bob(), freeze)),
+        Err(Rejection::NotEnoughOperators { .. })
+    ));
     let kind = ProposalKind::Parameter(vec![ParameterChange {
         parameter: Parameter::HoldMarginMs,
         value: 40,

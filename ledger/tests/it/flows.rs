@@ -157,6 +157,7 @@ fn global_freeze_allows_only_governance_until_lifted() {
         key: alice().public(),
         signature: order.signatures[0].signature,
     });
+    wrapped.signatures.sort_by_key(|keyed| keyed.key);
     let refused = verify_freeze_command(&wrapped, &operators, &world.context, now);
     assert_eq!(
         refused,
@@ -227,6 +228,39 @@ fn global_freeze_allows_only_governance_until_lifted() {
         rejection(&world.one(&operator(), nowhere)),
         Rejection::UnknownScope(_)
     ));
+}
+
+#[test]
+fn commands_need_no_funds_and_execute_once_and_in_order() {
+    let poor = key(200);
+    let mut genesis = common::genesis();
+    genesis.operators.keys = vec![poor.public()];
+    let mut world = World::of(genesis);
+    let freeze = Operation::Freeze(Freeze {
+        scope: Scope::Global,
+        reason: "drill".into(),
+        until: world.now().plus_ms(60_000),
+    });
+    let thaw = Operation::Thaw(Thaw {
+        scope: Scope::Global,
+        reason: "done".into(),
+    });
+
+    let mut recorded = Vec::new();
+    for op in [freeze.clone(), thaw, freeze.clone()] {
+        let signed = world.signed(&poor, op);
+        let outcome = world.run(1, vec![signed.clone()]).1.outcomes.remove(0);
+        assert!(outcome.is_executed() && outcome.fee().is_zero());
+        recorded.push(signed);
+    }
+    for outcome in world.run(1, recorded).1.outcomes {
+        assert_eq!(rejection(&outcome).code(), "replayed");
+    }
+
+    // Another sender would give the command a second sequence of nonces.
+    let mut tx = world.tx(&poor, freeze);
+    tx.account = id_of(&poor);
+    assert!(world.try_run(1, vec![tx.sign(&[&poor])]).is_err());
 }
 
 fn release(world: &mut World, escrow: EscrowId, receipt: TaskReceipt) -> Outcome {
@@ -545,9 +579,9 @@ fn corrupt(world: &mut World, change: impl FnOnce(&mut Globals)) {
         .apply([(b"cg".to_vec(), Some(encode(&globals)))].into());
 }
 
-/// A payment that was pending when a freeze began held up its sender's thaw until it expired.
+/// A payment that was pending when a freeze began held up its sender's proposal until it expired.
 #[test]
-fn frozen_transactions_give_way_to_a_later_thaw_of_their_sender() {
+fn frozen_transactions_give_way_to_a_later_proposal_of_their_sender() {
     let mut world = World::new();
     let until = world.now().plus_ms(60_000);
     world.must(
@@ -558,10 +592,6 @@ fn frozen_transactions_give_way_to_a_later_thaw_of_their_sender() {
             until,
         }),
     );
-    let thaw = Operation::Thaw(Thaw {
-        scope: Scope::Global,
-        reason: "done".into(),
-    });
     let queued = |ahead: u64, op| {
         let mut tx = world.tx(&operator(), op);
         tx.nonce += ahead;
@@ -571,12 +601,12 @@ fn frozen_transactions_give_way_to_a_later_thaw_of_their_sender() {
     let own = vec![
         queued(0, pay(&bob(), 1)),
         queued(1, pay(&bob(), 2)),
-        queued(2, thaw),
+        queued(2, propose(Parameter::HoldMarginMs, 1)),
     ];
     let candidates = [vec![bystander.clone()], own.iter().rev().cloned().collect()].concat();
 
     // The leader may first see the payments during the freeze, when they are sent again with the
-    // thaw.
+    // proposal.
     let accepted: Vec<bool> = assess(&world.state, world.now(), &candidates)
         .unwrap()
         .iter()
@@ -594,8 +624,5 @@ fn frozen_transactions_give_way_to_a_later_thaw_of_their_sender() {
             .iter()
             .all(|outcome| matches!(rejection(outcome), Rejection::Frozen { .. }))
     );
-    assert!(
-        query::freezes(&world.state).unwrap().is_empty(),
-        "{outcomes:?}"
-    );
+    assert!(outcomes[2].is_executed(), "{outcomes:?}");
 }

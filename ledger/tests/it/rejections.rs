@@ -235,7 +235,7 @@ fn failed_transaction_costs_only_nonce_and_fee() {
     });
     let signed = world.signed(&alice(), freeze);
     assert!(matches!(
-        charged(world, &alice(), signed),
+        uncharged(world, signed),
         Rejection::NotEnoughOperators {
             found: 0,
             threshold: 1
@@ -249,8 +249,8 @@ fn failed_transaction_costs_only_nonce_and_fee() {
         }),
     );
     assert_eq!(
-        charged(world, &operator(), signed),
-        Rejection::NotFrozen(Scope::Global)
+        world.run(1, vec![signed]).1.outcomes[0].rejection(),
+        Some(&Rejection::NotFrozen(Scope::Global))
     );
     let signed = world.signed(&alice(), register(None, agents(0..1)));
     assert!(matches!(

@@ -330,7 +330,6 @@ impl<'a> SnapshotSync<'a> {
         let written = tokio::task::block_in_place(|| {
             // Store the validator-set changes first, because proofs for the new state need them.
             store.store_set_changes(&validator_set_changes)?;
-            store.note_skipped(TimeMs(mesh30k_runtime::clock::wall_ms()))?;
             store.install_snapshot(assembler, pairs)
         });
         Ok(written?)

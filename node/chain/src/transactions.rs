@@ -8,12 +8,10 @@ pub use intake::SubmitError;
 
 use std::sync::Arc;
 
-use mesh30k_chain_core::{MemberRates, Mempool, SignatureCache, StoredBlock, VALIDITY_MAX_MS};
+use mesh30k_chain_core::{MemberRates, Mempool, SignatureCache, StoredBlock};
 use mesh30k_ledger::outcome::Outcome;
-use mesh30k_ledger::query;
 use mesh30k_ledger::state::StateError;
-use mesh30k_ledger::transaction::SignedTransaction;
-use mesh30k_ledger::types::{Height, TimeMs, TxId};
+use mesh30k_ledger::types::{Height, TxId};
 use mesh30k_runtime::disk::DiskHandle;
 use mesh30k_runtime::telemetry::Metrics;
 use parking_lot::{Mutex, MutexGuard};
@@ -120,26 +118,6 @@ impl Transactions {
         } else {
             TxStatus::Unknown
         })
-    }
-
-    /// Returns whether a transaction is final.
-    ///
-    /// A node that prunes or started from a snapshot lacks the earlier blocks. Such a node also
-    /// returns `true` if the nonce is consumed and the transaction may be in one of them, although
-    /// another may have consumed the nonce.
-    pub fn is_past(&self, signed: &SignedTransaction) -> Result<bool, StateError> {
-        if matches!(self.status_of(&signed.id())?, TxStatus::Final(..)) {
-            return Ok(true);
-        }
-        let is_used = self
-            .0
-            .reader
-            .read(|state| query::next_nonce(state, &signed.tx.account))?
-            > signed.tx.nonce;
-        // No mempool admits the transaction before this time.
-        let earliest = TimeMs(signed.tx.valid_until.0.saturating_sub(VALIDITY_MAX_MS));
-        let may_lack = || self.0.reader.store().may_lack_blocks_since(earliest);
-        Ok(is_used && may_lack().map_err(|error| StateError::Storage(error.to_string()))?)
     }
 
     pub(crate) fn signatures(&self) -> &Arc<SignatureCache> {

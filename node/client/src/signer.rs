@@ -10,7 +10,7 @@ use mesh30k_api::signer::{DashboardCommand, Outcome};
 use mesh30k_arrival_core::event::Strategy;
 use mesh30k_ledger::key_policy::KeyPolicy;
 use mesh30k_ledger::operation::{Freeze, Operation, Thaw, Vote};
-use mesh30k_ledger::transaction::{SignedTransaction, Transaction};
+use mesh30k_ledger::transaction::SignedTransaction;
 use mesh30k_ledger::types::{Height, ProposalId, SectorId};
 
 use crate::ClientError;
@@ -85,7 +85,7 @@ impl Signer {
         if !is_for_all && !self.is_operator()? {
             return Err(SignerError::NotOperator(self.name.clone()));
         }
-        let start = |op| self.sign(self.draft(op, DraftOptions::default())?, true, step);
+        let start = |op| self.sign(self.draft(op, DraftOptions::default())?, step);
         match order {
             Propose {
                 title,
@@ -154,24 +154,16 @@ impl Signer {
             return Err(FileError::Closed(fate).into());
         }
         file.refresh_signers(self.wallet.client())?;
-        let is_own = self
-            .open_files
-            .as_ref()
-            .is_some_and(|files| files.contains(file.transaction()));
-        self.sign(file, is_own, step)
+        self.sign(file, step)
     }
 
     /// Signs a freeze or thaw, and submits it if it is then complete.
-    fn sign(&self, mut file: TransactionFile, may_pay: bool, step: Step) -> Result<Outcome> {
+    fn sign(&self, mut file: TransactionFile, step: Step) -> Result<Outcome> {
         let key = self.wallet.key();
-        file.check_signer(&key.public(), may_pay, self.wallet.now())?;
+        file.check_signer(&key.public(), self.wallet.now())?;
         let missing = file.missing_with(Some(key.public()));
         if step == Step::Preview {
-            let Transaction {
-                valid_until,
-                account,
-                ..
-            } = file.transaction();
+            let valid_until = file.transaction().valid_until;
             let mut lines = file.describe();
             lines.push(match missing {
                 0 => "It takes effect as soon as you sign.".to_owned(),
@@ -180,13 +172,7 @@ impl Signer {
                      to the next operator."
                 ),
             });
-            let has_fee = self.wallet.client().status()?.kind.is_work_paid();
-            let fee = if has_fee {
-                format!("; account {account} pays its fee")
-            } else {
-                String::new()
-            };
-            lines.push(format!("The command is valid until {valid_until}{fee}."));
+            lines.push(format!("The command is valid until {valid_until}."));
             lines.extend(
                 self.open_files
                     .iter()

@@ -8,6 +8,7 @@ use mesh30k_api::transactions::{HexBody, TransactionRow};
 use mesh30k_arrival_core::event::{Event, Session};
 use mesh30k_ledger::codec::encode;
 use mesh30k_ledger::features::escrow::{Mandate, MandateTerms};
+use mesh30k_ledger::features::freeze::MAX_FREEZE_MS;
 use mesh30k_ledger::key_policy::KeyPolicy;
 use mesh30k_ledger::keys::Signature;
 use mesh30k_ledger::operation::Operation;
@@ -23,8 +24,9 @@ use crate::{ApiClient, ClientError};
 
 /// Validity period of a signed transaction.
 const VALIDITY_MS: u64 = 60_000;
-/// Validity period of a freeze or thaw. A stalled ledger records it when it resumes.
-const EMERGENCY_VALIDITY_MS: u64 = 3_600_000;
+/// Validity period of a freeze or thaw. A halted ledger must be able to record it for as long as a
+/// freeze can last, because later commands wait for its nonce.
+pub(crate) const COMMAND_VALIDITY_MS: u64 = MAX_FREEZE_MS;
 /// Ranges of the random values that [`Wallet::execute`] adds to the expiry time and subtracts from
 /// the fee limit. Two otherwise identical transactions get the same id with a probability of 1 in
 /// 2^30.
@@ -194,7 +196,7 @@ impl Wallet {
         let valid_until = self.now().plus_ms(VALIDITY_MS);
         self.signed(Transaction::new(
             &self.context,
-            self.account,
+            op.sender(self.account),
             nonce,
             valid_until,
             FEE_LIMIT_DEFAULT,
@@ -259,7 +261,7 @@ impl Wallet {
         self.execute_with(
             op,
             timeout,
-            || mesh_time.plus_ms(EMERGENCY_VALIDITY_MS),
+            || mesh_time.plus_ms(COMMAND_VALIDITY_MS),
             on_accepted,
         )
     }
@@ -273,7 +275,8 @@ impl Wallet {
     ) -> Result<TransactionRow, WalletError> {
         let timeout_ms = u64::try_from(timeout.as_millis()).unwrap_or(u64::MAX);
         let mut deadline_ms = wall_ms().saturating_add(timeout_ms);
-        let mut account = self.row()?;
+        let sender = op.sender(self.account);
+        let mut account = self.client.account(&sender)?;
         let mut highest_nonce = account.pending_nonce;
         let mut restarts = 0;
         loop {
@@ -299,7 +302,7 @@ impl Wallet {
                 if !(is_nonce_taken || is_rejected) || wall_ms() >= deadline_ms {
                     return Err(error);
                 }
-                account = self.row()?;
+                account = self.client.account(&sender)?;
                 // A taken nonce can still look free, because a block may arrive between the node's
                 // reads of the ledger and of the mempool.
                 if is_rejected && account.pending_nonce <= nonce {
@@ -319,7 +322,7 @@ impl Wallet {
                         waited_ms: timeout_ms,
                     });
                 }
-                let latest = self.row()?;
+                let latest = self.client.account(&sender)?;
                 if latest.next_nonce <= nonce {
                     account = latest;
                 } else if self.is_absent(id, account.height, latest.height) {
@@ -344,7 +347,7 @@ impl Wallet {
         let fee_limit = Uftns(FEE_LIMIT_DEFAULT.0 - salt / SALT_MS % SALT_UFTNS);
         Ok(self.signed(Transaction::new(
             &self.context,
-            self.account,
+            op.sender(self.account),
             nonce,
             valid_until,
             fee_limit,
@@ -413,11 +416,9 @@ mod tests {
         Assessment, CarbonTableChange, Choice, MAX_DESCRIPTION_BYTES, MAX_FINDING_BYTES,
         MAX_TITLE_BYTES, MAX_VOTE_REASON_BYTES, ProposalKind,
     };
-    use mesh30k_ledger::operation::{
-        AttachFinding, DelegateVotes, MAX_REASON_BYTES, Propose, Thaw, Vote,
-    };
+    use mesh30k_ledger::operation::{AttachFinding, DelegateVotes, Propose, Vote};
     use mesh30k_ledger::parameters::Parameter;
-    use mesh30k_ledger::types::{ProposalId, Region, Scope};
+    use mesh30k_ledger::types::{ProposalId, Region};
 
     use super::*;
 
@@ -470,10 +471,6 @@ mod tests {
                 proposal,
                 assessment,
                 text: text(MAX_FINDING_BYTES),
-            }),
-            Operation::Thaw(Thaw {
-                scope: Scope::Global,
-                reason: text(MAX_REASON_BYTES),
             }),
         ] {
             let tx = Transaction::new(&context, account, 0, TimeMs(0), FEE_LIMIT_DEFAULT, op);

@@ -1,7 +1,7 @@
 //! The ledger interface that the mesh service uses. It is a trait so that the service can be tested
 //! without a chain.
 
-use mesh30k_chain::{FinalBlockTip, LedgerHandle, SubmitError, TxStatus};
+use mesh30k_chain::{FinalBlockTip, LedgerHandle, SubmitError};
 use mesh30k_ledger::features::freeze::{FreezeBar, FreezeRecord};
 use mesh30k_ledger::features::policy::Policy;
 use mesh30k_ledger::operators::Operators;
@@ -9,7 +9,7 @@ use mesh30k_ledger::query;
 use mesh30k_ledger::signing::ChainContext;
 use mesh30k_ledger::state::StateError;
 use mesh30k_ledger::transaction::SignedTransaction;
-use mesh30k_ledger::types::{NodeId, TimeMs, TxId};
+use mesh30k_ledger::types::{AccountId, NodeId, TimeMs, TxId};
 use tokio::sync::watch;
 
 /// The ledger operations that the mesh service needs. All reads are at the last final block.
@@ -34,12 +34,14 @@ pub trait MeshLedger: Send + Sync + 'static {
     /// Returns the safety policy.
     fn policy(&self) -> Result<Policy, StateError>;
 
-    /// Returns whether a transaction is in a final block, regardless of its outcome.
-    fn is_recorded(&self, id: &TxId) -> Result<bool, StateError>;
+    /// Returns the nonce of the operators' next command.
+    fn next_command_nonce(&self) -> Result<u64, StateError>;
 
-    /// Returns whether a transaction was already executed. A node started from a snapshot lacks old
-    /// blocks, so it checks whether the nonce was consumed instead.
-    fn is_past(&self, signed: &SignedTransaction) -> Result<bool, StateError>;
+    /// Keeps the commands that wait for a block across a restart. Blocks on disk I/O.
+    fn save_commands(&self, commands: &[SignedTransaction]) -> Result<(), StateError>;
+
+    /// Returns the commands that were saved last.
+    fn saved_commands(&self) -> Result<Vec<SignedTransaction>, StateError>;
 
     /// Returns the validators in order of preference as time source.
     fn validators(&self) -> Result<Vec<NodeId>, StateError>;
@@ -80,15 +82,22 @@ impl MeshLedger for LedgerHandle {
         self.reader().read(|state| query::policy(state))
     }
 
-    fn is_recorded(&self, id: &TxId) -> Result<bool, StateError> {
-        Ok(matches!(
-            self.transactions().status_of(id)?,
-            TxStatus::Final(..)
-        ))
+    fn next_command_nonce(&self) -> Result<u64, StateError> {
+        self.reader()
+            .read(|state| query::next_nonce(state, &AccountId::OPERATORS))
     }
 
-    fn is_past(&self, signed: &SignedTransaction) -> Result<bool, StateError> {
-        self.transactions().is_past(signed)
+    fn save_commands(&self, commands: &[SignedTransaction]) -> Result<(), StateError> {
+        if let Some(reason) = self.disk().refusal() {
+            return Err(StateError::Storage(reason));
+        }
+        let stored = self.reader().store().store_pending_commands(commands);
+        stored.map_err(|error| StateError::Storage(error.to_string()))
+    }
+
+    fn saved_commands(&self) -> Result<Vec<SignedTransaction>, StateError> {
+        let stored = self.reader().store().pending_commands();
+        stored.map_err(|error| StateError::Storage(error.to_string()))
     }
 
     fn validators(&self) -> Result<Vec<NodeId>, StateError> {

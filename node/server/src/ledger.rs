@@ -16,7 +16,7 @@ use mesh30k_ledger::receipt::Receipt;
 use mesh30k_ledger::rejection::HOW_TO_GET_FUNDS;
 use mesh30k_ledger::transaction::SignedTransaction;
 use mesh30k_ledger::types::{AccountId, Hash, Height, TxId};
-use mesh30k_membership::mesh::{FreezeError, FreezeHandle};
+use mesh30k_membership::mesh::FreezeError;
 use mesh30k_tasks::gate;
 use schemars::JsonSchema;
 use serde::Deserialize;
@@ -77,7 +77,7 @@ pub(super) async fn submit(
     Body(body): Body<HexBody>,
 ) -> Result<Submitted<TransactionRow>, ApiError> {
     let signed = read_signed("hex", &body.hex)?;
-    let id = if FreezeHandle::is_order(&signed) {
+    let id = if signed.tx.op.needs_operators() {
         state
             .member()?
             .mesh
@@ -128,7 +128,7 @@ pub(super) async fn submit_batch(
         .iter()
         .map(|hex| read_signed("hex", hex))
         .collect::<Result<Vec<_>, _>>()?;
-    if batch.iter().any(FreezeHandle::is_order) {
+    if batch.iter().any(|signed| signed.tx.op.needs_operators()) {
         return Err(ApiError::bad_request(
             "freezes and thaws cannot be batched; send each to /v1/transactions",
         ));
@@ -208,10 +208,7 @@ fn submit_problem(error: &SubmitError) -> ApiError {
 
 fn freeze_problem(error: &FreezeError) -> ApiError {
     match error {
-        FreezeError::Order(_) | FreezeError::Barred(_) => ApiError::refused(sentence(error)),
-        FreezeError::NotRecorded(_) | FreezeError::NotThawed(_) => {
-            ApiError::conflict(sentence(error))
-        }
+        FreezeError::Order(_) | FreezeError::Rejected(_) => ApiError::refused(sentence(error)),
         FreezeError::State(_) => ApiError::internal(error),
     }
 }
@@ -248,7 +245,18 @@ pub(super) fn account_row(state: &ApiState, id: &AccountId) -> Result<AccountRow
     });
     let (account, grant_uftns, locked_earnings_uftns, tip) =
         read.map_err(|error| ApiError::internal(&error))?;
-    let account = account.ok_or_else(|| no_account(id, tip.height))?;
+    let (account, pending_nonce) = if *id == AccountId::OPERATORS {
+        let nonce = state.member()?.mesh.freezes().pending_nonce();
+        let nonce = nonce.map_err(|error| ApiError::internal(&error))?;
+        (account.unwrap_or_default(), nonce)
+    } else {
+        let account = account.ok_or_else(|| no_account(id, tip.height))?;
+        let nonce = state
+            .ledger()
+            .transactions()
+            .pending_nonce(id, account.nonce);
+        (account, nonce)
+    };
     Ok(AccountRow {
         account: *id,
         balance_uftns: account.balance,
@@ -256,10 +264,7 @@ pub(super) fn account_row(state: &ApiState, id: &AccountId) -> Result<AccountRow
         locked_earnings_uftns,
         staked_uftns: account.stake,
         next_nonce: account.nonce,
-        pending_nonce: state
-            .ledger()
-            .transactions()
-            .pending_nonce(id, account.nonce),
+        pending_nonce,
         height: tip.height,
     })
 }

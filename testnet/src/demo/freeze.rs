@@ -115,7 +115,8 @@ pub fn run(stage: &DemoContext<'_>) -> Result<FreezeDrill> {
 
 /// Signs and submits a command. Returns the signing time and the transaction id.
 fn send(operator: &Wallet, order: Operation) -> Result<(i64, TxId)> {
-    let nonce = operator.row()?.next_nonce;
+    let sender = order.sender(operator.account());
+    let nonce = operator.client().account(&sender)?.pending_nonce;
     let signed_us = wall_us();
     let signed = operator.sign(nonce, order)?;
     operator.submit(&signed)?;

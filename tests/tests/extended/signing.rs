@@ -10,7 +10,7 @@ use mesh30k_client::ssh_agent::parse_public_key;
 use mesh30k_client::transaction_file::{DraftOptions, TransactionFile};
 use mesh30k_ledger::key_policy::KeyPolicy;
 use mesh30k_ledger::operation::{Operation, Transfer};
-use mesh30k_ledger::types::Uftns;
+use mesh30k_ledger::types::{AccountId, Uftns};
 use mesh30k_tests::cli::{CommandOutput, Shell};
 use mesh30k_tests::mesh::TestMesh;
 use mesh30k_tests::wait::wait_until;
@@ -237,7 +237,7 @@ fn g4_files_that_share_a_nonce(shell: &Shell, mesh: &TestMesh) {
     assert!(!first.stderr.contains("Warning"), "{first:?}");
     let next = mesh
         .api(1)
-        .account(&mesh.account("operator"))
+        .account(&AccountId::OPERATORS)
         .unwrap()
         .next_nonce
         + 1;
@@ -277,12 +277,13 @@ fn g4_files_that_share_a_nonce(shell: &Shell, mesh: &TestMesh) {
         &format!("superseded and never took effect: freeze {id}"),
     );
 
-    shell.run_ok("freeze --reason third --offline d.json");
+    shell.run_ok("freeze --reason third --offline g.json");
+    shell.run_ok("wallet send 2 bob --key operator --offline d.json");
     says(
         shell,
         "wallet send 1 bob --key operator",
         0,
-        "supersedes the freeze in",
+        "supersedes the transfer in",
     );
     says(
         shell,
@@ -290,6 +291,7 @@ fn g4_files_that_share_a_nonce(shell: &Shell, mesh: &TestMesh) {
         4,
         "superseded and never took effect: transfer",
     );
+    assert_eq!(json(shell, "wallet tx show g.json")["state"], "open");
 
     // The CLI's shortest validity is a minute, so the library writes the file that expires.
     let policy = KeyPolicy::single(mesh.layout().unlock("bob").unwrap().public());

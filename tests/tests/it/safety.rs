@@ -87,7 +87,8 @@ fn votes_thaw_deny_and_replace_the_operator() {
             denied: true,
         }),
     );
-    let keys = vec![mesh.wallet("carol", 1).key().public()];
+    user.ok("wallet key add penniless");
+    let keys = vec![mesh.wallet("penniless", 1).key().public()];
     wait_executed(
         &mesh,
         approve(
@@ -104,6 +105,6 @@ fn votes_thaw_deny_and_replace_the_operator() {
         "freeze --scope agent:1 --reason replaced",
         "is not an operator key",
     );
-    user.ok("freeze --scope agent:1 --reason successor --key carol");
+    user.ok("freeze --scope agent:1 --reason successor --key penniless");
     wait_freezes(&mesh, 1);
 }

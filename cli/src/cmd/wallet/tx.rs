@@ -6,11 +6,13 @@ use std::path::{Path, PathBuf};
 use anyhow::{Context as _, Result, ensure};
 use clap::{Args, Subcommand};
 use mesh30k_client::transaction_file::{FILE_BYTES_MAX, Fate, FileError, TransactionFile};
+use mesh30k_client::wallet::WalletError;
 use mesh30k_keys::keystore::KeyKind;
 use mesh30k_ledger::types::TimeMs;
 use mesh30k_runtime::clock::wall_ms;
 use serde_json::{Value, json};
 
+use crate::cmd::freeze;
 use crate::confirm::is_confirmed;
 use crate::exit::{RefusedError, UsageError};
 use crate::files::{read_text, replace};
@@ -53,9 +55,6 @@ pub(crate) struct SignArgs {
     /// Do not ask for confirmation.
     #[arg(long, short)]
     yes: bool,
-    /// Pay the fee of a freeze or thaw that you created on another machine.
-    #[arg(long)]
-    pay_fee: bool,
 }
 
 impl Tx {
@@ -99,16 +98,20 @@ fn description(session: &Session, file: &TransactionFile) -> Vec<String> {
     let tx = file.transaction();
     let name = Some(session.names().of(&tx.account)).filter(|name| *name != tx.account.to_string());
     let mut lines = file.describe();
+    if !tx.op.needs_operators() {
+        lines.extend([
+            format!(
+                "account      {}{}",
+                tx.account,
+                name.map(|name| format!(" ({name})")).unwrap_or_default()
+            ),
+            format!(
+                "fee          at most {}, paid by this account",
+                tx.fee_limit
+            ),
+        ]);
+    }
     lines.extend([
-        format!(
-            "account      {}{}",
-            tx.account,
-            name.map(|name| format!(" ({name})")).unwrap_or_default()
-        ),
-        format!(
-            "fee          at most {}, paid by this account",
-            tx.fee_limit
-        ),
         format!("nonce        {}", tx.nonce),
         format!("valid until  {}", tx.valid_until),
         format!("chain        {}", tx.chain),
@@ -165,8 +168,7 @@ fn sign(session: &Session, args: &SignArgs) -> Result<Output> {
     } else {
         TimeMs(wall_ms())
     };
-    let may_pay = args.pay_fee || session.open_files()?.contains(file.transaction());
-    file.check_signer(&session.public(&name)?, may_pay, now)?;
+    file.check_signer(&session.public(&name)?, now)?;
     let question = format!("Sign this transaction with key {name}?");
     ensure!(
         args.yes || is_confirmed(&question)?,
@@ -238,7 +240,13 @@ fn submit(session: &Session, path: &Path) -> Result<Output> {
     if fate == Fate::Open {
         client.submit(file.signed())?;
     }
-    let row = client.wait_final(file.transaction().id(), FINAL_TIMEOUT)?;
+    let tx = file.transaction();
+    let row = match client.wait_final(tx.id(), FINAL_TIMEOUT) {
+        Err(WalletError::NotFinal { id, .. }) if tx.op.needs_operators() => {
+            return Ok(freeze::report(tx.op.name(), client.transaction(&id)?));
+        }
+        row => row?,
+    };
     let mut out = Output::new(&row);
     out.line(format!(
         "{}: final in block {}, id {}",

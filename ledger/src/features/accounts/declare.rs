@@ -106,7 +106,7 @@ impl Declare {
     pub(crate) fn apply(
         &self,
         working: &mut WorkingState<'_>,
-        call: &Call<'_>,
+        call: &Call,
     ) -> Result<Declared, ExecError> {
         let Self { what, evidence } = *self;
         let account = call.account;
@@ -174,7 +174,7 @@ impl Attest {
     pub(crate) fn apply(
         &self,
         working: &mut WorkingState<'_>,
-        call: &Call<'_>,
+        call: &Call,
     ) -> Result<Attested, ExecError> {
         let Self { account, what } = *self;
         let key = DeclarationRecord::key(&account, &what);

@@ -153,7 +153,7 @@ impl RotateKey {
     pub(crate) fn apply(
         &self,
         working: &mut WorkingState<'_>,
-        call: &Call<'_>,
+        call: &Call,
     ) -> Result<KeysRotated, ExecError> {
         match self {
             Self::Account(policy) => {
@@ -172,7 +172,7 @@ impl RotateKey {
 
 fn rotate_account(
     working: &mut WorkingState<'_>,
-    call: &Call<'_>,
+    call: &Call,
     policy: &KeyPolicy,
 ) -> Result<AccountKeysRotated, ExecError> {
     if working.kind().is_membership_closed() {
@@ -210,7 +210,7 @@ fn rotate_account(
 
 fn rotate_host(
     working: &mut WorkingState<'_>,
-    call: &Call<'_>,
+    call: &Call,
     key: PublicKey,
 ) -> Result<HostKeyRotated, ExecError> {
     check_key(&key)?;
@@ -235,7 +235,7 @@ fn rotate_host(
 
 fn rotate_agent(
     working: &mut WorkingState<'_>,
-    call: &Call<'_>,
+    call: &Call,
     id: AgentId,
     key: PublicKey,
 ) -> Result<AgentKeyRotated, ExecError> {
@@ -261,7 +261,7 @@ fn rotate_agent(
 
 fn rotate_validator(
     working: &mut WorkingState<'_>,
-    call: &Call<'_>,
+    call: &Call,
     proof: &KeyedSignature,
 ) -> Result<ValidatorKeyRotated, ExecError> {
     let key = proof.key;

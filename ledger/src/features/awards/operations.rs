@@ -107,7 +107,7 @@ impl EndorseAward {
     pub(crate) fn apply(
         &self,
         working: &mut WorkingState<'_>,
-        call: &Call<'_>,
+        call: &Call,
     ) -> Result<AwardEndorsed, ExecError> {
         let terms = self.0;
         let id = self.0.id();
@@ -198,7 +198,7 @@ impl CancelAward {
     pub(crate) fn apply(
         &self,
         working: &mut WorkingState<'_>,
-        call: &Call<'_>,
+        call: &Call,
     ) -> Result<AwardCanceled, ExecError> {
         working.must_hold(ElectedRole::Guardian, &call.account)?;
         let key = Award::key(&self.award);

@@ -99,7 +99,7 @@ impl TransferCredits {
     pub(crate) fn apply(
         &self,
         working: &mut WorkingState<'_>,
-        call: &Call<'_>,
+        call: &Call,
     ) -> Result<CreditsTransferred, ExecError> {
         within(Field::Credits, self.amount_ug, 1, u64::MAX)?;
         if self.to == call.account {
@@ -117,7 +117,7 @@ impl RetireCredits {
     pub(crate) fn apply(
         &self,
         working: &mut WorkingState<'_>,
-        call: &Call<'_>,
+        call: &Call,
     ) -> Result<CreditsRetired, ExecError> {
         within(Field::Credits, self.amount_ug, 1, u64::MAX)?;
         let mut record = must_hold_credits(working, &call.account, self.amount_ug)?;

@@ -70,7 +70,7 @@ impl ReportIntensity {
     pub(crate) fn apply(
         &self,
         working: &mut WorkingState<'_>,
-        call: &Call<'_>,
+        call: &Call,
     ) -> Result<IntensityReported, ExecError> {
         within(
             Field::Intensity,

@@ -70,7 +70,7 @@ impl SignalEmergency {
     pub(crate) fn apply(
         &self,
         working: &mut WorkingState<'_>,
-        call: &Call<'_>,
+        call: &Call,
     ) -> Result<EmergencySignalled, ExecError> {
         let key = EmergencyRecord::key(self.region);
         let now = working.now;

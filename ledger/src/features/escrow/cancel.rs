@@ -54,7 +54,7 @@ impl EscrowCancel {
     pub(crate) fn apply(
         &self,
         working: &mut WorkingState<'_>,
-        call: &Call<'_>,
+        call: &Call,
     ) -> Result<EscrowCancelled, ExecError> {
         let id = self.escrow;
         let escrow = managed_open_escrow(working, call, &id)?;

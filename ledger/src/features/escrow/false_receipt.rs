@@ -49,7 +49,7 @@ impl ProveFalseReceipt {
     pub(crate) fn apply(
         &self,
         working: &mut WorkingState<'_>,
-        call: &Call<'_>,
+        call: &Call,
     ) -> Result<Slashed, ExecError> {
         let report = &self.receipt.report;
         let context = working.chain.context;

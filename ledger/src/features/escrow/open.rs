@@ -83,7 +83,7 @@ impl EscrowOpen {
     pub(crate) fn apply(
         &self,
         working: &mut WorkingState<'_>,
-        call: &Call<'_>,
+        call: &Call,
     ) -> Result<EscrowOpened, ExecError> {
         self.capability.must_be_one()?;
         working.must_be_allowed(PolicyTarget::of_module(self.module))?;

@@ -8,7 +8,7 @@ use crate::working::{Call, ExecError, WorkingState};
 /// Reads an open escrow and checks that the sender is its opener or its manager.
 pub(super) fn managed_open_escrow(
     working: &WorkingState<'_>,
-    call: &Call<'_>,
+    call: &Call,
     id: &EscrowId,
 ) -> Result<Escrow, ExecError> {
     let escrow: Escrow = working

@@ -97,7 +97,7 @@ impl EscrowRelease {
     pub(crate) fn apply(
         &self,
         working: &mut WorkingState<'_>,
-        call: &Call<'_>,
+        call: &Call,
     ) -> Result<PartReleased, ExecError> {
         let id = self.escrow;
         let report = &self.receipt.report;

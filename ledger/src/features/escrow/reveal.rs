@@ -80,7 +80,7 @@ impl RevealKeys {
     pub(crate) fn apply(
         &self,
         working: &mut WorkingState<'_>,
-        call: &Call<'_>,
+        call: &Call,
     ) -> Result<KeysRevealed, ExecError> {
         self.check(working, &call.account)?;
         for revealed in &self.keys {

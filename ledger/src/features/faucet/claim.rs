@@ -52,7 +52,7 @@ impl ClaimFaucet {
     pub(crate) fn apply(
         &self,
         working: &mut WorkingState<'_>,
-        call: &Call<'_>,
+        call: &Call,
     ) -> Result<FaucetClaimed, ExecError> {
         let amount = working
             .chain

@@ -8,15 +8,20 @@ use super::operations::MAX_REASON_BYTES;
 use crate::keys::{PublicKey, verify};
 use crate::operation::Operation;
 use crate::operators::Operators;
+use crate::rejection::Rejection;
 use crate::signing::ChainContext;
-use crate::transaction::{MAX_SIGNATURES, SignedTransaction};
-use crate::types::{ChainId, Scope, TimeMs, TxId};
+use crate::transaction::{SignedTransaction, check_size, check_stateless};
+use crate::types::{Scope, TimeMs, TxId};
 
 /// A verified freeze or thaw command. A node applies it on receipt, before it is in a block.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct FreezeCommand {
     /// The id of the transaction that carries the command.
     pub id: TxId,
+    /// The command's position among all commands of the operators.
+    pub nonce: u64,
+    /// The last time at which a block can record the command.
+    pub valid_until: TimeMs,
     /// The affected part of the mesh.
     pub scope: Scope,
     pub reason: String,
@@ -42,13 +47,9 @@ impl FreezeCommand {
 /// The reason a freeze or thaw command is rejected.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum FreezeCommandError {
-    /// The command is for another chain.
-    #[error("the command is for chain {found} (or another genesis), expected {expected}")]
-    WrongChain {
-        /// The chain named in the command.
-        found: ChainId,
-        expected: ChainId,
-    },
+    /// No block of this chain could contain the transaction.
+    #[error(transparent)]
+    Envelope(#[from] Rejection),
     /// The transaction contains a different operation.
     #[error("expected a freeze or thaw, found {0}")]
     OtherOperation(&'static str),
@@ -72,9 +73,6 @@ pub enum FreezeCommandError {
         /// Length of the reason in bytes.
         bytes: usize,
     },
-    /// The command has too many signatures.
-    #[error("the command has {found} signatures, the limit is {MAX_SIGNATURES}")]
-    TooManySignatures { found: usize },
     /// A signature is invalid. Every signature must be valid. Otherwise an attacker could append
     /// invalid signatures to make a replayed command look new.
     #[error("the command has an invalid signature")]
@@ -98,12 +96,8 @@ pub fn verify_freeze_command(
     now: TimeMs,
 ) -> Result<FreezeCommand, FreezeCommandError> {
     let tx = &order.tx;
-    if tx.context() != *context {
-        return Err(FreezeCommandError::WrongChain {
-            found: tx.chain,
-            expected: context.chain,
-        });
-    }
+    check_size(order, order.to_bytes().len())?;
+    check_stateless(order, context)?;
     let (scope, reason, until) = match &tx.op {
         Operation::Freeze(freeze) => (freeze.scope, &freeze.reason, Some(freeze.until)),
         Operation::Thaw(thaw) => (thaw.scope, &thaw.reason, None),
@@ -124,11 +118,6 @@ pub fn verify_freeze_command(
     if let Some(until) = until.filter(|until| *until > latest) {
         return Err(FreezeCommandError::TooLong { until, latest });
     }
-    if order.signatures.len() > MAX_SIGNATURES {
-        return Err(FreezeCommandError::TooManySignatures {
-            found: order.signatures.len(),
-        });
-    }
     let hash = tx.signing_hash();
     let signatures = &order.signatures;
     let valid = operators.count_valid(&hash, signatures);
@@ -145,6 +134,8 @@ pub fn verify_freeze_command(
     let signers = signatures.iter().map(|keyed| keyed.key).collect();
     Ok(FreezeCommand {
         id: tx.id(),
+        nonce: tx.nonce,
+        valid_until: tx.valid_until,
         scope,
         reason: reason.clone(),
         until,

@@ -99,9 +99,9 @@ impl Freeze {
     pub(crate) fn apply(
         &self,
         working: &mut WorkingState<'_>,
-        call: &Call<'_>,
+        _call: &Call,
     ) -> Result<Frozen, ExecError> {
-        check_command(working, call, &self.reason)?;
+        check_reason(&self.reason)?;
         working.must_know_scope(&self.scope)?;
         working.must_not_be_barred(self.scope)?;
         let deadline = self.until;
@@ -129,9 +129,9 @@ impl Thaw {
     pub(crate) fn apply(
         &self,
         working: &mut WorkingState<'_>,
-        call: &Call<'_>,
+        _call: &Call,
     ) -> Result<Thawed, ExecError> {
-        check_command(working, call, &self.reason)?;
+        check_reason(&self.reason)?;
         let scope = self.scope;
         if working
             .lift_freezes(&scope, |freeze| freeze.by == Freezer::Operators)?
@@ -165,30 +165,11 @@ pub(crate) fn expire(
     Ok(voted::prune_bar(working, scope)?)
 }
 
-fn check_command(
-    working: &WorkingState<'_>,
-    call: &Call<'_>,
-    reason: &str,
-) -> Result<(), Rejection> {
+fn check_reason(reason: &str) -> Result<(), Rejection> {
     within(
         Field::Reason,
         reason.len() as u64,
         1,
         MAX_REASON_BYTES as u64,
-    )?;
-    let operators = &working.chain.operators;
-    // The signatures are already verified, so it is enough to count the operator keys.
-    let signed = call
-        .signatures
-        .iter()
-        .filter(|keyed| operators.keys.contains(&keyed.key))
-        .count() as u64;
-    let threshold = u64::from(operators.threshold);
-    if signed < threshold {
-        return Err(Rejection::NotEnoughOperators {
-            found: signed,
-            threshold,
-        });
-    }
-    Ok(())
+    )
 }

@@ -100,7 +100,7 @@ impl DelegateVotes {
     pub(crate) fn apply(
         &self,
         working: &mut WorkingState<'_>,
-        call: &Call<'_>,
+        call: &Call,
     ) -> Result<VotesDelegated, ExecError> {
         if working.kind().is_membership_closed() {
             return Err(Rejection::NoDelegation.into());

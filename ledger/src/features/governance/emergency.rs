@@ -77,7 +77,7 @@ impl EnactProposal {
     pub(crate) fn apply(
         &self,
         working: &mut WorkingState<'_>,
-        call: &Call<'_>,
+        call: &Call,
     ) -> Result<GuardianSignalled, ExecError> {
         let mut proposal = working.proposal(self.proposal)?;
         let act = Act::of(&proposal)?;

@@ -103,7 +103,7 @@ impl AttachFinding {
     pub(crate) fn apply(
         &self,
         working: &mut WorkingState<'_>,
-        call: &Call<'_>,
+        call: &Call,
     ) -> Result<FindingAttached, ExecError> {
         within(
             Field::Finding,

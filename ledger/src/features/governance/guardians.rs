@@ -63,7 +63,7 @@ impl CancelProposal {
     pub(crate) fn apply(
         &self,
         working: &mut WorkingState<'_>,
-        call: &Call<'_>,
+        call: &Call,
     ) -> Result<GuardianSignalled, ExecError> {
         let mut proposal = working.proposal(self.proposal)?;
         if proposal.status != ProposalStatus::Queued {

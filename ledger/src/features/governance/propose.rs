@@ -128,7 +128,7 @@ impl Propose {
     pub(crate) fn apply(
         &self,
         working: &mut WorkingState<'_>,
-        call: &Call<'_>,
+        call: &Call,
     ) -> Result<Proposed, ExecError> {
         within(
             Field::Title,
@@ -230,7 +230,7 @@ impl WithdrawProposal {
     pub(crate) fn apply(
         &self,
         working: &mut WorkingState<'_>,
-        call: &Call<'_>,
+        call: &Call,
     ) -> Result<ProposalWithdrawn, ExecError> {
         let mut proposal = working.proposal(self.proposal)?;
         // An election has no author, and an emergency act belongs to the guardians and the voters.

@@ -71,7 +71,7 @@ impl Vote {
     pub(crate) fn apply(
         &self,
         working: &mut WorkingState<'_>,
-        call: &Call<'_>,
+        call: &Call,
     ) -> Result<Voted, ExecError> {
         within(
             Field::Reason,

@@ -66,7 +66,7 @@ impl Buy {
     pub(crate) fn apply(
         &self,
         working: &mut WorkingState<'_>,
-        call: &Call<'_>,
+        call: &Call,
     ) -> Result<Bought, ExecError> {
         let id = self.listing;
         let buyer = call.account;
@@ -138,7 +138,7 @@ impl Buy {
         ))
     }
 
-    fn check(&self, listing: &Listing, call: &Call<'_>) -> Result<(), Rejection> {
+    fn check(&self, listing: &Listing, call: &Call) -> Result<(), Rejection> {
         if matches!(listing.item, Item::Agent(_)) {
             return Err(Rejection::AgentNotForSale(self.listing));
         }

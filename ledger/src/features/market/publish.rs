@@ -140,7 +140,7 @@ impl Publish {
     pub(crate) fn apply(
         &self,
         working: &mut WorkingState<'_>,
-        call: &Call<'_>,
+        call: &Call,
     ) -> Result<Published, ExecError> {
         let id = self.item.listing_id(&call.account);
         let before: Option<Listing> = working.read(&Listing::key(&id))?;
@@ -302,7 +302,7 @@ impl Unlist {
     pub(crate) fn apply(
         &self,
         working: &mut WorkingState<'_>,
-        call: &Call<'_>,
+        call: &Call,
     ) -> Result<Unlisted, ExecError> {
         let listing = working.listing(&self.listing)?;
         model_name::check_may_close(working, &call.account, &listing)?;

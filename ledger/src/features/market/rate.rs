@@ -57,7 +57,7 @@ impl Rate {
     pub(crate) fn apply(
         &self,
         working: &mut WorkingState<'_>,
-        call: &Call<'_>,
+        call: &Call,
     ) -> Result<Rated, ExecError> {
         let Self { listing: id, stars } = *self;
         within(Field::Stars, stars.into(), 1, 5)?;

@@ -165,7 +165,7 @@ impl AdmitMember {
     pub(crate) fn apply(
         &self,
         working: &mut WorkingState<'_>,
-        _: &Call<'_>,
+        _: &Call,
     ) -> Result<MemberAdmitted, ExecError> {
         self.admit(working)
     }

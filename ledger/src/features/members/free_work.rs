@@ -95,7 +95,7 @@ impl RecordFreeWork {
     pub(crate) fn apply(
         &self,
         working: &mut WorkingState<'_>,
-        call: &Call<'_>,
+        call: &Call,
     ) -> Result<FreeWorkRecorded, ExecError> {
         let sender = working.must_be_member(&call.account)?.account;
         let Self {

@@ -99,7 +99,7 @@ impl CreateInvitation {
     pub(crate) fn apply(
         &self,
         working: &mut WorkingState<'_>,
-        call: &Call<'_>,
+        call: &Call,
     ) -> Result<InvitationCreated, ExecError> {
         let Self {
             key,
@@ -154,7 +154,7 @@ impl RevokeInvitation {
     pub(crate) fn apply(
         &self,
         working: &mut WorkingState<'_>,
-        call: &Call<'_>,
+        call: &Call,
     ) -> Result<InvitationRevoked, ExecError> {
         working.must_be_operator(&call.account)?;
         let key = InvitationRecord::key(&self.key);

@@ -64,7 +64,7 @@ impl RemoveMember {
     pub(crate) fn apply(
         &self,
         working: &mut WorkingState<'_>,
-        call: &Call<'_>,
+        call: &Call,
     ) -> Result<MemberRemoved, ExecError> {
         let node = self.node;
         let sender = working.must_be_member(&call.account)?.node;

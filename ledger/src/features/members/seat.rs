@@ -82,7 +82,7 @@ impl SeatValidators {
     pub(crate) fn apply(
         &self,
         working: &mut WorkingState<'_>,
-        call: &Call<'_>,
+        call: &Call,
     ) -> Result<ValidatorsSeated, ExecError> {
         let sender = working.must_be_member(&call.account)?;
         if working.chain.validators.get(sender.node).is_none() {

@@ -98,7 +98,7 @@ impl Transfer {
     pub(crate) fn apply(
         &self,
         working: &mut WorkingState<'_>,
-        call: &Call<'_>,
+        call: &Call,
     ) -> Result<Transferred, ExecError> {
         within(
             Field::Memo,
@@ -118,7 +118,7 @@ impl BatchTransfer {
     pub(crate) fn apply(
         &self,
         working: &mut WorkingState<'_>,
-        call: &Call<'_>,
+        call: &Call,
     ) -> Result<Transferred, ExecError> {
         within(
             Field::Transfers,

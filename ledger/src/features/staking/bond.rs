@@ -106,7 +106,7 @@ impl Bond {
     pub(crate) fn apply(
         &self,
         working: &mut WorkingState<'_>,
-        call: &Call<'_>,
+        call: &Call,
     ) -> Result<Bonded, ExecError> {
         if self.amount.is_zero() {
             return Err(Rejection::ZeroAmount.into());
@@ -131,7 +131,7 @@ impl Unbond {
     pub(crate) fn apply(
         &self,
         working: &mut WorkingState<'_>,
-        call: &Call<'_>,
+        call: &Call,
     ) -> Result<UnbondingBegan, ExecError> {
         if self.amount.is_zero() {
             return Err(Rejection::ZeroAmount.into());

@@ -69,7 +69,7 @@ impl ProveEquivocation {
     pub(crate) fn apply(
         &self,
         working: &mut WorkingState<'_>,
-        call: &Call<'_>,
+        call: &Call,
     ) -> Result<Slashed, ExecError> {
         let shown = &*self.0;
         let context = working.chain.context;

@@ -50,7 +50,7 @@ impl ChangeAddresses {
     pub(crate) fn apply(
         &self,
         working: &mut WorkingState<'_>,
-        call: &Call<'_>,
+        call: &Call,
     ) -> Result<AddressesChanged, ExecError> {
         registration::check_addresses(&self.addresses)?;
         if let Some(sponsor) = call.sponsor {

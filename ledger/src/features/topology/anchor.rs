@@ -81,7 +81,7 @@ impl AttestSector {
     pub(crate) fn apply(
         &self,
         working: &mut WorkingState<'_>,
-        call: &Call<'_>,
+        call: &Call,
     ) -> Result<SectorAttested, ExecError> {
         let now = period_of(working.now);
         within(Field::Period, self.period, now.saturating_sub(1), now)?;

@@ -64,7 +64,7 @@ impl ReportLostSector {
     pub(crate) fn apply(
         &self,
         working: &mut WorkingState<'_>,
-        call: &Call<'_>,
+        call: &Call,
     ) -> Result<LostSectorReported, ExecError> {
         if working.kind().is_membership_closed() {
             return Err(Rejection::NoHubs.into());

@@ -74,7 +74,7 @@ impl RegisterHost {
     pub(crate) fn apply(
         &self,
         working: &mut WorkingState<'_>,
-        call: &Call<'_>,
+        call: &Call,
     ) -> Result<HostRegistered, ExecError> {
         let min = u64::from(self.node.is_none());
         within(
@@ -205,7 +205,7 @@ fn check_number(working: &WorkingState<'_>, node: &NodeRecord, more: u32) -> Res
 
 /// Charges the registration price, as a defence against Sybil attacks. A validator-sponsored node
 /// pays nothing and gets a grant instead.
-fn pay_price(working: &mut WorkingState<'_>, call: &Call<'_>) -> Result<(), ExecError> {
+fn pay_price(working: &mut WorkingState<'_>, call: &Call) -> Result<(), ExecError> {
     if sponsorship::is_paid_by_validator(working, call) {
         return grants::open(working, &call.account);
     }

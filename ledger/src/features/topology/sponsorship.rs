@@ -66,7 +66,7 @@ pub(super) fn count(working: &mut WorkingState<'_>, sponsor: &AccountId) -> Resu
 
 /// Returns whether a validator pays the fee. A validator does so only after the node has solved a
 /// proof-of-work puzzle and the validator has dialled the node's addresses.
-pub(super) fn is_paid_by_validator(working: &WorkingState<'_>, call: &Call<'_>) -> bool {
+pub(super) fn is_paid_by_validator(working: &WorkingState<'_>, call: &Call) -> bool {
     is_validator(working, &call.sponsor.unwrap_or(call.account))
 }
 

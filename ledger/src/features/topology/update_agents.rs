@@ -76,7 +76,7 @@ impl UpdateAgents {
     pub(crate) fn apply(
         &self,
         working: &mut WorkingState<'_>,
-        call: &Call<'_>,
+        call: &Call,
     ) -> Result<AgentsUpdated, ExecError> {
         let agents = self.agents.len() as u64;
         within(Field::Agents, agents, 1, MAX_AGENTS_PER_BATCH as u64)?;

@@ -55,7 +55,7 @@ impl Volunteer {
     pub(crate) fn apply(
         &self,
         working: &mut WorkingState<'_>,
-        call: &Call<'_>,
+        call: &Call,
     ) -> Result<Volunteered, ExecError> {
         if working.kind().is_membership_closed() {
             return Err(Rejection::NoHubs.into());

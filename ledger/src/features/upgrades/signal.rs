@@ -54,7 +54,7 @@ impl SignalVersion {
     pub(crate) fn apply(
         &self,
         working: &mut WorkingState<'_>,
-        call: &Call<'_>,
+        call: &Call,
     ) -> Result<VersionSignalled, ExecError> {
         let mut record = protocol(working)?;
         within(

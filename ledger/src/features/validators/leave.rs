@@ -49,7 +49,7 @@ impl GiveUpSeat {
     pub(crate) fn apply(
         &self,
         working: &mut WorkingState<'_>,
-        call: &Call<'_>,
+        call: &Call,
     ) -> Result<SeatGivenUp, ExecError> {
         if working.kind().is_membership_closed() {
             return Err(Rejection::ValidatorsAutomatic.into());

@@ -88,7 +88,7 @@ impl SignalReady {
     pub(crate) fn apply(
         &self,
         working: &mut WorkingState<'_>,
-        call: &Call<'_>,
+        call: &Call,
     ) -> Result<ReadinessSignalled, ExecError> {
         let KeyedSignature { key, signature } = self.proof;
         let mut pending = seats::pending(working)?;

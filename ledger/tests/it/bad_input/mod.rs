@@ -107,7 +107,8 @@ mod extended {
                         let outcome = &execution.outcomes[0];
                         assert!(!outcome.to_string().is_empty(), "{outcome:?}");
                         if !outcome.is_executed() {
-                            unchanged(&world.state, &who, &execution.changes, outcome.fee());
+                            let sender = changed.sender(crate::common::id_of(&who));
+                            unchanged(&world.state, &sender, &execution.changes, outcome);
                             refused += 1;
                         }
                     }

@@ -524,7 +524,7 @@ pub fn refused(scene: &Scene, who: &SecretKey, op: Operation) -> String {
         "{sentence}"
     );
     assert_eq!(outcome.to_string(), sentence);
-    unchanged(before, who, &execution.changes, outcome.fee());
+    unchanged(before, &op.sender(id_of(who)), &execution.changes, outcome);
     format!("{rejection:?}")
 }
 
@@ -532,12 +532,12 @@ pub fn refused(scene: &Scene, who: &SecretKey, op: Operation) -> String {
 /// ledger's totals changed.
 pub fn unchanged(
     before: &mesh30k_ledger::state::MemoryState,
-    who: &SecretKey,
+    sender: &mesh30k_ledger::types::AccountId,
     changes: &mesh30k_ledger::state::ChangeSet,
-    fee: Uftns,
+    outcome: &Outcome,
 ) {
     use mesh30k_ledger::state::StateRead;
-    let own = query::account_key(&id_of(who));
+    let own = query::account_key(sender);
     let proposer = query::account_key(&id_of(&key(1)));
     for (key, value) in changes {
         let free = [own.as_slice(), proposer.as_slice(), b"cg", b"cb"].contains(&key.as_slice());
@@ -550,14 +550,17 @@ pub fn unchanged(
             );
         }
     }
-    let old = query::account(before, &id_of(who)).unwrap().unwrap();
+    let old = query::account(before, sender).unwrap().unwrap();
     let mut after = before.clone();
     after.apply(changes.clone());
-    let new = query::account(&after, &id_of(who)).unwrap().unwrap();
+    let new = query::account(&after, sender).unwrap().unwrap();
+    let fee = outcome.fee();
+    // A stranger's command must not use the operators' nonce.
+    let used = u64::from(outcome.rejection().unwrap().code() != "not_enough_operators");
     let earned = if own == proposer { fee.0 / 2 } else { 0 };
     assert_eq!(
         (new.nonce, new.balance.0),
-        (old.nonce + 1, old.balance.0 - fee.0 + earned)
+        (old.nonce + used, old.balance.0 - fee.0 + earned)
     );
     assert_eq!(new.stake, old.stake);
 }

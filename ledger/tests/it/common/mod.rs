@@ -205,15 +205,9 @@ impl World {
 
     pub fn tx(&self, from: &SecretKey, mut op: Operation) -> Transaction {
         prove_possession(&mut op, &self.context, &id_of(from));
-        let nonce = query::next_nonce(&self.state, &id_of(from)).unwrap();
-        Transaction::new(
-            &self.context,
-            id_of(from),
-            nonce,
-            FOREVER,
-            Uftns::ftns(1),
-            op,
-        )
+        let sender = op.sender(id_of(from));
+        let nonce = query::next_nonce(&self.state, &sender).unwrap();
+        Transaction::new(&self.context, sender, nonce, FOREVER, Uftns::ftns(1), op)
     }
 
     pub fn signed(&self, from: &SecretKey, op: Operation) -> SignedTransaction {

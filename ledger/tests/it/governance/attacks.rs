@@ -256,8 +256,7 @@ fn global_freeze(world: &World) -> Operation {
     })
 }
 
-// The block that replaces the operators is invalid if it contains their signature on another
-// account's command.
+// The operators have lost their right at the start of the block that replaces them.
 #[test]
 fn outgoing_operator_cannot_invalidate_block_that_replaces_it() {
     let mut world = World::new();
@@ -271,8 +270,10 @@ fn outgoing_operator_cannot_invalidate_block_that_replaces_it() {
         .sign(&[&bob(), &operator()]);
     let at = world.proposal(id).executes_at.unwrap();
     let after_ms = at.since_ms(world.now());
-    assert!(world.try_run(after_ms, vec![command.clone()]).is_err());
+    let (_, execution) = world.try_run(after_ms, vec![command.clone()]).unwrap();
+    assert!(!execution.outcomes[0].is_executed());
     let selection = select(&world.state, at, vec![command], &Zip215).unwrap();
+    assert!(selection.included.is_empty());
     world.run(after_ms, selection.included);
     assert_eq!(world.status(id), ProposalStatus::Executed);
 }

@@ -99,9 +99,12 @@ fn attack(world: &mut World, target: ProposalId, rng: &mut ChaCha8Rng) {
     for (senders, operations) in [(&guardians()[..1], first), (&guardians()[..], second)] {
         let mut transactions = Vec::new();
         for sender in senders {
-            for (ahead, op) in (0..).zip(&operations) {
+            let mut sent = std::collections::BTreeMap::new();
+            for op in &operations {
                 let mut tx = world.tx(sender, op.clone());
-                tx.nonce += ahead;
+                let ahead = sent.entry(tx.account).or_insert(0);
+                tx.nonce += *ahead;
+                *ahead += 1;
                 transactions.push(tx.sign(&[sender]));
             }
         }

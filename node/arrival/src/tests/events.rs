@@ -277,7 +277,7 @@ async fn frozen_agents_skip_events_until_thawed() {
             reason: "drill".into(),
             until: far,
         };
-        board.on_ledger(Height(version), scopes.iter().map(frozen), []);
+        board.on_ledger(Height(version), scopes.iter().map(frozen));
         let order = (
             Hash([u8::try_from(version).unwrap(); 32]),
             TimeUs(mesh30k_runtime::clock::wall_us()),

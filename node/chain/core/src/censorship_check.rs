@@ -9,12 +9,12 @@ use mesh30k_consensus::finality::complaint::{Complaint, SignedComplaint};
 use mesh30k_consensus::finality::proposer::PIPELINE_DEPTH;
 use mesh30k_consensus::finality::sign_file::SignFile;
 use mesh30k_consensus::raft::{Group, Leadership, Offence, OffenceKind, SUSPENSION};
-use mesh30k_ledger::execute::{assess, select};
+use mesh30k_ledger::execute::select;
 use mesh30k_ledger::finality::SignedHeader;
 use mesh30k_ledger::query;
 use mesh30k_ledger::state::{StateError, StateRead};
 use mesh30k_ledger::transaction::SignedTransaction;
-use mesh30k_ledger::types::{Height, NodeId, Scope, TimeMs, TxId};
+use mesh30k_ledger::types::{Height, NodeId, TimeMs};
 use openraft::type_config::AsyncRuntime;
 use parking_lot::Mutex;
 
@@ -22,7 +22,6 @@ use crate::block_time::MAX_ORDER_AHEAD_MS;
 use crate::censorship_detector::{LeaderView, WATCHED_MAX};
 use crate::core::{Core, StorageFailed};
 use crate::mempool::Mempool;
-use crate::mempool::candidates::BlockedOrder;
 use crate::next_nonces::with_next_nonces;
 use crate::signature_cache::SignatureCache;
 use crate::validator::Validator;
@@ -73,7 +72,7 @@ impl<F: SignFile> Validator<F> {
             is_leader,
         } = group.leadership();
         let overdue = if is_leader {
-            Overdue::default()
+            Vec::new()
         } else {
             self.shared
                 .work(|| overdue(&state, now, pool, signatures))?
@@ -115,7 +114,8 @@ impl<F: SignFile> Validator<F> {
                 .complaints
                 .is_upheld(now, *node, SUSPENSION.as_secs() * 1_000)
         });
-        let accusation = core.censorship.check(now, view, overdue.watched);
+        let watched = overdue.iter().map(SignedTransaction::id);
+        let accusation = core.censorship.check(now, view, watched);
         accused.extend(accusation);
         // A leader can send heartbeats to too few validators for a suspension, but to enough to
         // block an election.
@@ -125,7 +125,7 @@ impl<F: SignFile> Validator<F> {
         accused.remove(&self.me);
         let disputed = core.tracker.disputed_header();
         let mut check = CensorshipCheck {
-            left_out: overdue.left_out,
+            left_out: overdue,
             disputed,
             ..Default::default()
         };
@@ -335,68 +335,25 @@ fn is_free(core: &Core) -> bool {
     is_following && (core.tracker.unfinal() < PIPELINE_DEPTH || fills_pipeline)
 }
 
-/// The transactions that have waited for `WAITING_MS`, although this validator would include them
-/// in a block.
-#[derive(Default)]
-struct Overdue {
-    /// The ids of those that the leader must include.
-    watched: Vec<TxId>,
-    /// The same transactions, and the commands without which the leader would refuse the frozen
-    /// ones.
-    left_out: Vec<SignedTransaction>,
-}
-
+/// Returns the transactions that have waited for `WAITING_MS`, although this validator would
+/// include them in a block.
 fn overdue(
     state: &dyn StateRead,
     now: TimeMs,
     pool: &Mutex<Mempool>,
     signatures: &SignatureCache,
-) -> Result<Overdue, StorageFailed> {
+) -> Result<Vec<SignedTransaction>, StorageFailed> {
     let failed = |error: StateError| StorageFailed(error.to_string());
     let since = TimeMs(now.0.saturating_sub(WAITING_MS));
-    let is_frozen = query::freeze(state, &Scope::Global)
-        .map_err(failed)?
-        .is_some();
-    let found = with_next_nonces(state, |next_nonce| {
-        let pool = pool.lock();
-        let blocked = if is_frozen {
-            pool.blocked_orders(since, &mut *next_nonce)
-        } else {
-            Vec::new()
-        };
-        let waiting =
-            pool.next_overdue(since, WATCHED_MAX.saturating_sub(blocked.len()), next_nonce);
-        (blocked, waiting)
+    let waiting = with_next_nonces(state, |next_nonce| {
+        pool.lock().next_overdue(since, WATCHED_MAX, next_nonce)
     });
-    let (blocked, mut waiting) = found.map_err(failed)?;
-    // Skip transactions that a leader with a fast clock may consider expired.
-    let is_current =
-        |signed: &SignedTransaction| signed.tx.valid_until >= now.plus_ms(MAX_ORDER_AHEAD_MS);
+    let mut waiting = waiting.map_err(failed)?;
 
-    let mut overdue = Overdue::default();
-    for BlockedOrder { next, order } in blocked {
-        let id = next.id();
-        let pair = vec![next, order];
-        // `select` does not check the fee of a frozen transaction, but the leader's mempool does.
-        let is_admissible = assess(state, now, &pair)
-            .map_err(failed)?
-            .iter()
-            .all(Result::is_ok);
-        let selection = select(state, now, pair.clone(), signatures).map_err(failed)?;
-        if is_admissible && !selection.included.is_empty() && pair.iter().all(is_current) {
-            overdue.watched.push(id);
-            overdue.left_out.extend(pair);
-        }
-    }
-    waiting.retain(is_current);
-    let included = select(state, now, waiting, signatures)
-        .map_err(failed)?
-        .included;
-    overdue
-        .watched
-        .extend(included.iter().map(SignedTransaction::id));
-    overdue.left_out.extend(included);
-    Ok(overdue)
+    // Skip transactions that a leader with a fast clock may consider expired.
+    waiting.retain(|signed| signed.tx.valid_until >= now.plus_ms(MAX_ORDER_AHEAD_MS));
+    let selection = select(state, now, waiting, signatures).map_err(failed)?;
+    Ok(selection.included)
 }
 
 #[cfg(test)]

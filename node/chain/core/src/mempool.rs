@@ -9,14 +9,12 @@ pub(crate) mod candidates;
 mod refusal;
 
 use std::cmp::Reverse;
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::{BTreeMap, BTreeSet};
 
-use mesh30k_ledger::block::MAX_BLOCK_WEIGHT;
 use mesh30k_ledger::execute::{Assessment, Urgency};
+use mesh30k_ledger::features::freeze::MAX_FREEZE_MS;
 use mesh30k_ledger::operation::Operation;
-use mesh30k_ledger::transaction::{
-    MAX_TRANSACTION_BYTES, MAX_TRANSACTION_WEIGHT, SignedTransaction,
-};
+use mesh30k_ledger::transaction::{MAX_TRANSACTION_BYTES, SignedTransaction};
 use mesh30k_ledger::types::{AccountId, TimeMs, TxId, Uftns};
 use tracing::{Span, debug};
 
@@ -37,17 +35,8 @@ const ACCOUNT_URGENT_MAX: usize = 64;
 /// Any account can create both kinds, so they need a limit. Above it, they compete by fee like
 /// ordinary transactions.
 const POOL_URGENT_MAX: usize = POOL_TRANSACTIONS_MAX / 8;
-/// Maximum number of urgent freeze and thaw commands. A further one evicts the oldest, so that
-/// commands which are never included cannot keep out a new freeze. Replaced operators could leave
-/// such commands behind.
-const POOL_ORDERS_MAX: usize = 256;
-const _: () = assert!(POOL_ORDERS_MAX * MAX_TRANSACTION_BYTES <= POOL_BYTES_MAX / 2);
-/// Maximum number of accounts that go to the front of a block because of a freeze or thaw command.
-///
-/// Any earlier transaction of such an account goes first. Even the heaviest ones fill less than
-/// half a block.
-const BLOCK_ORDERS_MAX: usize = 3;
-const _: () = assert!(BLOCK_ORDERS_MAX as u64 * MAX_TRANSACTION_WEIGHT < MAX_BLOCK_WEIGHT / 2);
+/// Maximum number of pending freezes and thaws.
+const POOL_COMMANDS_MAX: usize = 256;
 /// Fair-share divisor. One payer may use at most `1 / PAYER_SHARE_DIVISOR` of the free capacity, by
 /// count and by size. This stops a few accounts from filling the pool.
 const PAYER_SHARE_DIVISOR: usize = 8;
@@ -123,8 +112,6 @@ pub struct Mempool {
     next_nonce_payers: BTreeMap<AccountId, Payer>,
     /// Number of pending transactions per urgency.
     urgencies: BTreeMap<Urgency, usize>,
-    /// The account and nonce of each urgent freeze or thaw command, oldest first.
-    orders: VecDeque<(AccountId, u64)>,
     ids: BTreeSet<TxId>,
     bytes: usize,
     expiries: BTreeSet<(TimeMs, AccountId, u64)>,
@@ -149,6 +136,10 @@ impl Mempool {
     ) -> Result<bool, MempoolError> {
         let account = signed.tx.account;
         let nonce = signed.tx.nonce;
+        // Former operators may have left a command with this nonce, which no block accepts.
+        if account == AccountId::OPERATORS && !self.contains(&id) {
+            self.remove(&account, nonce);
+        }
         let own = self.accounts.get(&account);
         if let Some(waiting) = own.and_then(|own| own.waiting().get(&nonce)) {
             return if waiting.id == id {
@@ -222,26 +213,7 @@ impl Mempool {
             own.insert(nonce, waiting);
             passed.into_values().collect()
         });
-        if urgency == Urgency::Order {
-            self.add_order(account, nonce);
-        }
         Ok(true)
-    }
-
-    /// Records a new freeze or thaw command, and evicts the oldest if there are too many.
-    fn add_order(&mut self, account: AccountId, nonce: u64) {
-        self.orders.push_back((account, nonce));
-        if self.orders.len() > POOL_ORDERS_MAX
-            && let Some((oldest_account, oldest_nonce)) = self.orders.pop_front()
-        {
-            self.evicted = self.evicted.saturating_add(1);
-            let _span = self.span_of(&oldest_account, oldest_nonce).entered();
-            debug!(
-                limit = POOL_ORDERS_MAX,
-                "transaction evicted: too many freeze and thaw commands are pending"
-            );
-            self.remove(&oldest_account, oldest_nonce);
-        }
     }
 
     /// Returns the transaction's effective urgency. It is downgraded to `Urgency::None` if the
@@ -257,9 +229,8 @@ impl Mempool {
             .get(payer)
             .is_none_or(|payer| payer.urgent < ACCOUNT_URGENT_MAX);
         let has_place = match urgency {
-            Urgency::None | Urgency::Signal => true,
+            Urgency::None | Urgency::Order | Urgency::Signal => true,
             Urgency::Vote | Urgency::Evidence => payer_has_place && kind_has_place,
-            Urgency::Order => payer_has_place,
         };
         if has_place { *urgency } else { Urgency::None }
     }
@@ -280,7 +251,16 @@ impl Mempool {
             urgency,
         } = *assessment;
         let valid_ms = signed.tx.valid_until.0.saturating_sub(now.0);
-        if valid_ms > VALIDITY_MAX_MS {
+        let (valid_max_ms, account_max) = match urgency {
+            Urgency::None => (VALIDITY_MAX_MS, ACCOUNT_TRANSACTIONS_MAX),
+            // A command can wait for a halted ledger for as long as a freeze can last.
+            Urgency::Order => (VALIDITY_MAX_MS + MAX_FREEZE_MS, POOL_COMMANDS_MAX),
+            _ => (
+                VALIDITY_MAX_MS,
+                ACCOUNT_TRANSACTIONS_MAX + ACCOUNT_URGENT_MAX,
+            ),
+        };
+        if valid_ms > valid_max_ms {
             return Err(MempoolError::ValidTooLong {
                 hours: valid_ms.div_ceil(3_600_000),
             });
@@ -306,8 +286,6 @@ impl Mempool {
         let room = POOL_BYTES_MAX
             .saturating_sub(self.bytes)
             .div_ceil(PAYER_SHARE_DIVISOR);
-        let account_max =
-            ACCOUNT_TRANSACTIONS_MAX.saturating_add(if is_urgent { ACCOUNT_URGENT_MAX } else { 0 });
         let is_full = if is_urgent {
             waiting >= account_max
         } else {
@@ -691,10 +669,6 @@ impl Mempool {
             self.urgencies
                 .entry(waiting.urgency)
                 .and_modify(|alike| *alike = alike.saturating_sub(1));
-            if waiting.urgency == Urgency::Order {
-                self.orders
-                    .retain(|order| *order != (*account, waiting.signed.tx.nonce));
-            }
             self.ids.remove(&waiting.id);
             self.bytes = self.bytes.saturating_sub(waiting.bytes);
             self.expiries.remove(&(

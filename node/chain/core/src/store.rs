@@ -26,6 +26,7 @@ use mesh30k_ledger::outcome::{DueEvent, Outcome};
 use mesh30k_ledger::query;
 use mesh30k_ledger::smt::is_page;
 use mesh30k_ledger::state::{ChangeSet, Entry, StateError, StateRead};
+use mesh30k_ledger::transaction::SignedTransaction;
 use mesh30k_ledger::types::{AccountId, Height, TxId};
 use mesh30k_ledger::validator_set_change::{ValidatorSetChange, VotedSetChange};
 use parking_lot::{RwLock, RwLockReadGuard};
@@ -56,6 +57,8 @@ const STATEMENT_KEY: &[u8] = b"ledger/statement";
 const RESTART_KEY: &[u8] = b"ledger/restart";
 /// Maximum size of a restart command with its statements, in bytes.
 const RESTART_BYTES_MAX: usize = 256 * 1_024 * 1_024;
+/// The freezes and thaws that this node holds until a block records them.
+const COMMANDS_KEY: &[u8] = b"ledger/pending-commands";
 /// Number of state entries per scan.
 const STATE_PAGE: usize = 2_048;
 
@@ -324,6 +327,21 @@ impl LedgerStore {
         let mut batch = WriteBatch::new();
         batch.put(Table::Misc, SIGNED_KEY.to_vec(), Vec::new());
         self.kv.write(&batch)
+    }
+
+    /// Replaces the stored freezes and thaws that wait for a block, and starts an fsync.
+    pub fn store_pending_commands(&self, commands: &[SignedTransaction]) -> Result<(), StoreError> {
+        self.put_misc(COMMANDS_KEY, encode(commands))?;
+        self.kv.flush(Box::new(drop));
+        Ok(())
+    }
+
+    /// Returns the stored freezes and thaws. A block may have recorded them since.
+    pub fn pending_commands(&self) -> Result<Vec<SignedTransaction>, StoreError> {
+        let Some(bytes) = self.kv.get(Table::Misc, COMMANDS_KEY)? else {
+            return Ok(Vec::new());
+        };
+        decode(&bytes, bytes.len()).map_err(|error| corrupt("the pending commands", &error))
     }
 
     /// Stores this validator's recovery statement.

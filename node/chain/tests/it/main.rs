@@ -161,16 +161,10 @@ async fn lagging_node_syncs_snapshot_then_follows() {
             .is_none(),
         "it has the history, tip {begun}"
     );
-    // The node recognises a transaction from before its snapshot, so a replayed command is not
-    // applied again.
     let next = transfer(&mesh, paid, Uftns::ftns(1));
     assert_eq!(
         newcomer.transactions().status_of(&first.id()).unwrap(),
         TxStatus::Unknown
-    );
-    assert!(
-        newcomer.transactions().is_past(&first).unwrap()
-            && !newcomer.transactions().is_past(&next).unwrap()
     );
     let id = newcomer.transactions().submit(next).unwrap();
     newcomer

@@ -35,7 +35,7 @@ pub use self::fate::Fate;
 pub use self::open_files::OpenFiles;
 use crate::signing_key::SigningKey;
 use crate::ssh_agent::SshAgentError;
-use crate::wallet::FEE_LIMIT_DEFAULT;
+use crate::wallet::{COMMAND_VALIDITY_MS, FEE_LIMIT_DEFAULT};
 use crate::{ApiClient, ClientError};
 
 const VERSION: u32 = 1;
@@ -45,10 +45,6 @@ pub const FILE_BYTES_MAX: u64 = 2 * MAX_TRANSACTION_BYTES as u64 + (16 << 10);
 const VALIDITY_MS: u64 = 12 * HOUR_MS;
 /// Maximum validity of a file. The mempool refuses transactions that expire later.
 pub const VALIDITY_MAX_MS: u64 = 24 * HOUR_MS;
-const COMMAND_VALIDITY_MS: u64 = HOUR_MS;
-/// Maximum validity of a freeze or thaw. A long-lived signed thaw could be saved and used to end a
-/// later freeze.
-const COMMAND_VALIDITY_MAX_MS: u64 = 12 * HOUR_MS;
 /// Tolerated difference between the clocks of a file's creator and its signers.
 const CLOCK_SKEW_MS: u64 = HOUR_MS;
 
@@ -72,11 +68,6 @@ pub enum FileError {
     NotAccountKey(AccountId),
     #[error("this key is not an operator key; select yours with --key")]
     NotOperator,
-    #[error(
-        "this command was not created here, but it bills your account; if you created it on \
-         another machine, sign it with `mesh30k wallet tx sign --pay-fee`"
-    )]
-    BillsSigner,
     /// The transaction can no longer be executed, or is already submitted.
     #[error("{0}")]
     Closed(Fate),
@@ -88,20 +79,10 @@ pub enum FileError {
 /// Optional terms of a new transaction.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct DraftOptions {
-    /// Validity period. The default is twelve hours, or one hour for a freeze or thaw.
+    /// Validity period. The default is twelve hours, or three days for a freeze or thaw.
     pub valid_ms: Option<u64>,
     /// The default is the account's lowest nonce that is neither used nor pending.
     pub nonce: Option<u64>,
-}
-
-/// The keys that must sign. They are not signed themselves, and serve only to guide signers who
-/// have no node.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(deny_unknown_fields)]
-struct Signers {
-    account: KeyPolicy,
-    /// Present if the operation needs operator signatures.
-    operators: Option<Operators>,
 }
 
 /// The JSON content of a file.
@@ -111,7 +92,8 @@ struct Stored {
     version: u32,
     /// The canonical encoding of the [`SignedTransaction`], as `POST /v1/transactions` takes it.
     hex: String,
-    signers: Signers,
+    /// The keys that must sign. The list is not signed, and only guides signers who have no node.
+    signers: KeyPolicy,
 }
 
 /// The field that the files of all versions have.
@@ -124,33 +106,29 @@ struct AnyVersion {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct TransactionFile {
     signed: SignedTransaction,
-    signers: Signers,
+    signers: KeyPolicy,
 }
 
-impl Signers {
-    /// Reads the signers from the ledger. `initial` is the policy of an account that has not sent a
-    /// transaction yet.
-    fn fetch(
-        client: &ApiClient,
-        tx: &Transaction,
-        initial: &KeyPolicy,
-    ) -> Result<Self, ClientError> {
-        let account = client
-            .account_keys(&tx.account)?
-            .policy
-            .unwrap_or_else(|| initial.clone());
-        let operators = if tx.op.needs_operators() {
-            Some(client.operators()?)
-        } else {
-            None
-        };
-        Ok(Self { account, operators })
+/// Reads the keys that must sign `tx` from the ledger. `initial` is the policy of an account that
+/// has not sent a transaction yet.
+fn fetch_signers(
+    client: &ApiClient,
+    tx: &Transaction,
+    initial: &KeyPolicy,
+) -> Result<KeyPolicy, ClientError> {
+    if tx.op.needs_operators() {
+        let Operators { threshold, keys } = client.operators()?;
+        return Ok(KeyPolicy::new(threshold, keys));
     }
+    let stored = client.account_keys(&tx.account)?.policy;
+    Ok(stored.unwrap_or_else(|| initial.clone()))
+}
 
-    fn operator_keys(&self) -> &[PublicKey] {
-        self.operators
-            .as_ref()
-            .map_or(&[], |operators| &operators.keys)
+const fn wrong_key(tx: &Transaction) -> FileError {
+    if tx.op.needs_operators() {
+        FileError::NotOperator
+    } else {
+        FileError::NotAccountKey(tx.account)
     }
 }
 
@@ -168,6 +146,7 @@ impl TransactionFile {
         options: DraftOptions,
     ) -> Result<Self, FileError> {
         let (context, now) = client.chain()?;
+        let account = op.sender(account);
         let row = client.account(&account)?;
         let nonce = options.nonce.unwrap_or(row.pending_nonce);
         if nonce < row.next_nonce {
@@ -186,22 +165,11 @@ impl TransactionFile {
                 "a {name} can be valid for at most {limit}, not {asked}"
             )));
         }
-        let mut valid_until = now.plus_ms(valid_ms);
-        if let Operation::Freeze(freeze) = &op {
-            valid_until = valid_until.min(freeze.until);
-        }
+        let valid_until = now.plus_ms(valid_ms);
         let tx = Transaction::new(&context, account, nonce, valid_until, FEE_LIMIT_DEFAULT, op);
-        let signers = Signers::fetch(client, &tx, policy)?;
-        if tx.op.needs_operators()
-            && !policy
-                .keys
-                .iter()
-                .any(|key| signers.operator_keys().contains(key))
-        {
-            return Err(FileError::NotOperator);
-        }
-        if !policy.keys.iter().any(|key| signers.account.contains(key)) {
-            return Err(FileError::NotAccountKey(account));
+        let signers = fetch_signers(client, &tx, policy)?;
+        if !policy.keys.iter().any(|key| signers.contains(key)) {
+            return Err(wrong_key(&tx));
         }
         // The first transaction of a multisig account must reveal the policy from which its address
         // is derived.
@@ -233,16 +201,10 @@ impl TransactionFile {
             serde_json::from_str(text).map_err(|error| malformed(&error))?;
         let bytes = hex::decode(hex).map_err(|error| malformed(&error))?;
         let signed = SignedTransaction::from_bytes(&bytes).map_err(|error| malformed(&error))?;
-        let has_signers = signers.account.is_well_formed()
-            && signers
-                .operators
-                .as_ref()
-                .is_some_and(Operators::is_well_formed)
-                == signed.tx.op.needs_operators();
         let is_ordered = signed
             .signatures
             .is_sorted_by(|one, next| one.key < next.key);
-        if !has_signers || !is_ordered || signed.signatures.len() > MAX_SIGNATURES {
+        if !signers.is_well_formed() || !is_ordered || signed.signatures.len() > MAX_SIGNATURES {
             return Err(malformed(&"its list of signers is invalid"));
         }
         // A sponsor's signature covers the same hash, so a signer could be made to pay for another
@@ -285,7 +247,7 @@ impl TransactionFile {
 
     /// Returns whether a signature by `key` counts for the account or for the operators.
     pub fn accepts(&self, key: &PublicKey) -> bool {
-        self.signers.account.contains(key) || self.signers.operator_keys().contains(key)
+        self.signers.contains(key)
     }
 
     /// Returns whether `key` has signed.
@@ -300,17 +262,9 @@ impl TransactionFile {
 
     /// Like [`Self::missing`], but counts `next` as if it had signed.
     pub fn missing_with(&self, next: Option<PublicKey>) -> usize {
-        let missing = |threshold: u8, keys: &[PublicKey]| {
-            let signed = keys
-                .iter()
-                .filter(|key| self.is_signed_by(key) || Some(**key) == next);
-            usize::from(threshold).saturating_sub(signed.count())
-        };
-        let Signers { account, operators } = &self.signers;
-        let of_operators = operators
-            .as_ref()
-            .map_or(0, |operators| missing(operators.threshold, &operators.keys));
-        missing(account.threshold, &account.keys).max(of_operators)
+        let keys = self.signers.keys.iter();
+        let signed = keys.filter(|key| self.is_signed_by(key) || Some(**key) == next);
+        usize::from(self.signers.threshold).saturating_sub(signed.count())
     }
 
     /// Says how many signatures are still needed, and by when.
@@ -326,30 +280,17 @@ impl TransactionFile {
 
     /// Checks that it is useful and safe for `key` to sign at time `now`.
     ///
-    /// An operator key also controls its own account, so one operator could make another pay for a
-    /// freeze or thaw. The account's key therefore signs such a command only if `may_pay` is set.
-    ///
     /// # Errors
     /// Fails if the key is not needed, or if the transaction is expired, invalid or unsafe to sign.
-    pub fn check_signer(
-        &self,
-        key: &PublicKey,
-        may_pay: bool,
-        now: TimeMs,
-    ) -> Result<(), FileError> {
+    pub fn check_signer(&self, key: &PublicKey, now: TimeMs) -> Result<(), FileError> {
         let Transaction {
-            account,
             valid_until,
             fee_limit,
             op,
             ..
         } = &self.signed.tx;
         if !self.accepts(key) {
-            return Err(if op.needs_operators() {
-                FileError::NotOperator
-            } else {
-                FileError::NotAccountKey(*account)
-            });
+            return Err(wrong_key(&self.signed.tx));
         }
         if now > *valid_until {
             return Err(FileError::Closed(Fate::Expired(*valid_until)));
@@ -369,16 +310,16 @@ impl TransactionFile {
         if !op.needs_operators() {
             return Ok(());
         }
-        let Some(operators) = &self.signers.operators else {
-            return Ok(());
-        };
-        // The list of signers is untrusted, so also derive the key's own account.
-        let pays =
-            self.signers.account.contains(key) || KeyPolicy::single(*key).account() == *account;
-        if pays && !may_pay && !self.is_signed_by(key) {
-            return Err(FileError::BillsSigner);
+        if let Operation::Freeze(freeze) = op
+            && freeze.until <= now
+        {
+            return invalid(format!("the freeze would have ended at {}", freeze.until));
         }
-        match verify_freeze_command(&self.signed, operators, &self.signed.tx.context(), now) {
+        let operators = Operators {
+            threshold: self.signers.threshold,
+            keys: self.signers.keys.to_vec(),
+        };
+        match verify_freeze_command(&self.signed, &operators, &self.signed.tx.context(), now) {
             Ok(_) | Err(FreezeCommandError::BelowThreshold { .. }) => Ok(()),
             Err(error) => invalid(error.to_string()),
         }
@@ -401,7 +342,7 @@ impl TransactionFile {
     /// Replaces the list of signers with the ledger's, and drops the signatures of keys that no
     /// longer count.
     pub fn refresh_signers(&mut self, client: &ApiClient) -> Result<(), ClientError> {
-        self.signers = Signers::fetch(client, &self.signed.tx, &self.signers.account)?;
+        self.signers = fetch_signers(client, &self.signed.tx, &self.signers)?;
         self.signed.signatures = self
             .signed
             .signatures
@@ -417,11 +358,7 @@ impl TransactionFile {
     /// # Errors
     /// Fails if the request fails. A rejection is not an error.
     pub fn simulate(&self, client: &ApiClient) -> Result<DryRunRow, ClientError> {
-        let signers = [
-            self.signers.account.keys.as_slice(),
-            self.signers.operator_keys(),
-        ]
-        .concat();
+        let signers = self.signers.keys.to_vec();
         let body = DryRunBody {
             hex: hex::encode(encode(&self.signed.tx)),
             signers,
@@ -434,7 +371,7 @@ impl TransactionFile {
 /// Returns the default and the maximum validity period of a file with this operation.
 const fn validity_ms(op: &Operation) -> (u64, u64) {
     if op.needs_operators() {
-        (COMMAND_VALIDITY_MS, COMMAND_VALIDITY_MAX_MS)
+        (COMMAND_VALIDITY_MS, COMMAND_VALIDITY_MS)
     } else {
         (VALIDITY_MS, VALIDITY_MAX_MS)
     }

@@ -48,11 +48,6 @@ impl OpenFiles {
         }
     }
 
-    /// Returns whether this transaction is recorded.
-    pub fn contains(&self, tx: &Transaction) -> bool {
-        self.path(&tx.id()).exists()
-    }
-
     /// Records that the file `name` holds `tx`. Returns [`Self::conflicts`], and a warning if
     /// recording fails.
     pub fn remember(&self, tx: &Transaction, name: &str) -> Vec<String> {

@@ -13,19 +13,15 @@ fn publics(seeds: &[u8]) -> Vec<PublicKey> {
     seeds.iter().map(|seed| key(*seed).public()).collect()
 }
 
-/// Returns a file that is valid for an hour. Keys 1 to 3 are the operators, of whom two must sign.
+/// Returns a file that is valid for an hour.
 fn file(account: KeyPolicy, op: Operation) -> TransactionFile {
     let context = ChainContext {
         chain: ChainId::new("files").unwrap(),
         genesis: Hash::ZERO,
     };
-    let operators = op.needs_operators().then(|| Operators {
-        threshold: 2,
-        keys: publics(&[1, 2, 3]),
-    });
     let tx = Transaction::new(
         &context,
-        account.account(),
+        op.sender(account.account()),
         0,
         now().plus_ms(HOUR_MS),
         FEE_LIMIT_DEFAULT,
@@ -33,7 +29,7 @@ fn file(account: KeyPolicy, op: Operation) -> TransactionFile {
     );
     TransactionFile {
         signed: tx.sign(&[]),
-        signers: Signers { account, operators },
+        signers: account,
     }
 }
 
@@ -41,12 +37,12 @@ fn now() -> TimeMs {
     TimeMs(wall_ms())
 }
 
-fn thaw(payer: u8, reason: &str) -> TransactionFile {
+fn thaw(reason: &str) -> TransactionFile {
     let op = Operation::Thaw(Thaw {
         scope: Scope::Global,
         reason: reason.to_owned(),
     });
-    file(KeyPolicy::single(key(payer).public()), op)
+    file(KeyPolicy::new(2, publics(&[1, 2, 3])), op)
 }
 
 fn payment(memo: &str) -> TransactionFile {
@@ -59,10 +55,10 @@ fn payment(memo: &str) -> TransactionFile {
 }
 
 #[test]
-fn each_key_counts_once_and_the_payer_must_sign() {
+fn each_key_counts_once() {
     for (mut file, steps) in [
         (payment(""), [(3, 1), (3, 1), (1, 0)]),
-        (thaw(1, "over"), [(2, 1), (3, 1), (1, 0)]),
+        (thaw("over"), [(2, 1), (2, 1), (3, 0)]),
     ] {
         for (seed, missing) in steps {
             assert_eq!(file.missing_with(Some(key(seed).public())), missing);
@@ -91,38 +87,18 @@ fn no_changed_byte_of_a_signed_transaction_is_accepted() {
 }
 
 #[test]
-fn refuses_command_billed_to_cosigner() {
-    let mut file = thaw(2, "over");
-    let ben = key(2).public();
-    assert!(file.check_signer(&key(1).public(), false, now()).is_ok());
-    assert!(file.check_signer(&ben, true, now()).is_ok());
-    assert!(matches!(
-        file.check_signer(&ben, false, now()),
-        Err(FileError::BillsSigner)
-    ));
-    file.signers.account = KeyPolicy::single(key(1).public());
-    assert!(
-        matches!(
-            file.check_signer(&ben, false, now()),
-            Err(FileError::BillsSigner)
-        ),
-        "the list of signers lies"
-    );
-}
-
-#[test]
 fn refuses_unneeded_keys_and_unsafe_terms() {
     let refusal = |mut file: TransactionFile, seed: u8, change: fn(&mut Transaction)| {
         change(&mut file.signed.tx);
-        file.check_signer(&key(seed).public(), false, now())
+        file.check_signer(&key(seed).public(), now())
             .unwrap_err()
             .to_string()
     };
-    assert!(refusal(thaw(1, "over"), 4, |_| {}).contains("not an operator key"));
+    assert!(refusal(thaw("over"), 4, |_| {}).contains("not an operator key"));
     assert!(refusal(payment(""), 4, |_| {}).contains("does not control account"));
-    assert!(refusal(thaw(1, ""), 2, |_| {}).contains("the reason is 0 bytes"));
+    assert!(refusal(thaw(""), 2, |_| {}).contains("the reason is 0 bytes"));
     assert!(
-        refusal(thaw(1, "over"), 2, |tx| tx.valid_until.0 += 13 * HOUR_MS)
+        refusal(thaw("over"), 2, |tx| tx.valid_until.0 += 73 * HOUR_MS)
             .contains("but the limit is")
     );
     assert!(refusal(payment(""), 2, |tx| tx.valid_until.0 -= 2 * HOUR_MS).contains("expired at"));
@@ -149,14 +125,14 @@ fn description_escapes_text_and_shows_every_field() {
 fn g4_second_file_with_the_same_nonce_gets_a_warning() {
     let home = tempfile::tempdir().unwrap();
     let files = OpenFiles::beside(home.path());
-    let first = thaw(1, "first").signed.tx;
-    let mut second = thaw(1, "second").signed.tx;
+    let first = thaw("first").signed.tx;
+    let mut second = thaw("second").signed.tx;
     assert!(
         files.remember(&first, "a.json").is_empty() && files.remember(&first, "a.json").is_empty()
     );
     assert!(
         files
-            .remember(&thaw(2, "other account").signed.tx, "c.json")
+            .remember(&payment("other account").signed.tx, "c.json")
             .is_empty()
     );
     let warnings = files.conflicts(&second);
@@ -175,5 +151,10 @@ fn g4_second_file_with_the_same_nonce_gets_a_warning() {
         files.remember(&expired, "old.json").is_empty()
             && files.remember(&second, "b.json").is_empty()
     );
-    assert!(!files.contains(&expired) && files.contains(&second));
+    let is_kept = |tx: &Transaction| {
+        home.path()
+            .join(format!("open-files/{}.json", tx.id()))
+            .exists()
+    };
+    assert!(!is_kept(&expired) && is_kept(&second));
 }

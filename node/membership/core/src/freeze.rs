@@ -5,29 +5,28 @@
 //! recorded one, so a node never treats a scope as thawed while the ledger has it frozen. The one
 //! exception is a ledger that has halted; see [`ActiveFreezes::is_provisionally_thawed`].
 //!
+//! The ledger executes commands in the order of their nonces. Of the pending commands for a scope,
+//! the one with the highest nonce therefore applies, in whatever order they arrive.
+//!
 //! Freezes are enforced for agents in `node/arrival/src/host.rs` and for tasks in
 //! `node/tasks/src/executor.rs`.
 
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::{BTreeMap, BTreeSet};
 
-use hashlink::LinkedHashSet;
 use mesh30k_ledger::features::freeze::{
     FreezeBar, FreezeCommand, FreezeRecord, Freezer, MAX_FREEZE_MS,
 };
 use mesh30k_ledger::operators::Operators;
-use mesh30k_ledger::types::{AgentId, ClusterId, Height, PERIOD_MS, Scope, TimeMs, TxId};
+use mesh30k_ledger::types::{AgentId, ClusterId, Height, PERIOD_MS, Scope, TimeMs};
 use mesh30k_types::time::MeshTimeUs;
 
 mod view;
 
 pub use self::view::FreezeView;
 
-/// Maximum number of pending freezes (received, but not yet on the ledger). Few are expected,
+/// Maximum number of pending commands (received, but not yet on the ledger). Few are expected,
 /// because each needs the operators' signatures.
 pub const MAX_PENDING_COMMANDS: usize = 256;
-/// Maximum size of the deduplication cache for commands that are no longer pending. The cache
-/// prevents a late gossip duplicate from being applied again.
-pub const MAX_SETTLED_COMMANDS: usize = 4_096;
 /// A ledger counts as halted if its last block is this old. An idle ledger makes three blocks in
 /// this time.
 pub const HALTED_AFTER_MS: u64 = 15_000;
@@ -47,25 +46,22 @@ pub enum Merged {
 #[derive(Clone, Debug)]
 struct Pending {
     order: FreezeCommand,
-    until: TimeMs,
     received: MeshTimeUs,
+    /// Whether a voted thaw has overruled this freeze. The ledger must still use up its nonce.
+    is_barred: bool,
 }
 
 /// The active freezes, derived from received commands and from finalised ledger state.
 ///
-/// A freeze command is pending until the ledger records it. It is then dropped, and the ledger
+/// A command is pending until the ledger has used its nonce. It is then dropped, and the ledger
 /// state applies.
 #[derive(Clone, Debug, Default)]
 pub struct ActiveFreezes {
     /// For each scope, the recorded freeze that ends last.
     recorded: BTreeMap<Scope, FreezeRecord>,
     height: Height,
-    /// At most one per scope, oldest first.
-    pending: VecDeque<Pending>,
-    /// The scopes whose last command since the block at `height` was a thaw.
-    thawed: BTreeSet<Scope>,
-    settled: LinkedHashSet<TxId>,
-    dropped: u64,
+    /// Sorted by [`Pending::precedence`].
+    pending: Vec<Pending>,
 }
 
 fn end_us(until: TimeMs) -> MeshTimeUs {
@@ -76,15 +72,26 @@ fn end_us(until: TimeMs) -> MeshTimeUs {
     )
 }
 
+fn is_halted(block_time: TimeMs, now: MeshTimeUs) -> bool {
+    // A wrong clock may have postdated the last block.
+    now.to_ms().0.abs_diff(block_time.0) >= HALTED_AFTER_MS
+}
+
 impl Pending {
-    fn freeze(&self) -> FreezeRecord {
-        let FreezeCommand { scope, reason, .. } = &self.order;
-        FreezeRecord {
-            scope: *scope,
+    /// Two nodes that are cut off from each other can use the same nonce. Until the ledger has
+    /// chosen, the longer freeze applies.
+    const fn precedence(&self) -> (u64, Option<TimeMs>) {
+        (self.order.nonce, self.order.until)
+    }
+
+    fn freeze(&self) -> Option<FreezeRecord> {
+        let until = self.order.until.filter(|_| !self.is_barred)?;
+        Some(FreezeRecord {
+            scope: self.order.scope,
             by: Freezer::Operators,
-            reason: reason.clone(),
-            until: self.until,
-        }
+            reason: self.order.reason.clone(),
+            until,
+        })
     }
 }
 
@@ -94,52 +101,57 @@ impl ActiveFreezes {
         Self::default()
     }
 
-    /// Applies a verified command on receipt. It replaces the pending freeze of its scope. Ignores
-    /// a command that was already received or is already on the ledger.
+    /// Applies a verified command whose nonce the ledger has not used.
     pub fn on_freeze_command(&mut self, order: FreezeCommand, now: MeshTimeUs) -> Merged {
-        if self.settled.contains(&order.id) || self.pending_ids().any(|id| id == order.id) {
+        if self.commands().any(|known| known.id == order.id) {
             return Merged::Known;
         }
-        self.settle_where(|pending| {
-            pending.order.scope == order.scope || end_us(pending.until) <= now
-        });
-        let Some(until) = order.until else {
-            self.thawed.insert(order.scope);
-            self.settle(order.id);
-            return Merged::New;
-        };
-        self.thawed.remove(&order.scope);
-        if self.pending.len() >= MAX_PENDING_COMMANDS {
-            self.pending.pop_front();
-            self.dropped = self.dropped.saturating_add(1);
-        }
-        self.pending.push_back(Pending {
+
+        self.pending.push(Pending {
             order,
-            until,
             received: now,
+            is_barred: false,
         });
+        self.pending.sort_by_key(Pending::precedence);
+        if self.pending.len() > MAX_PENDING_COMMANDS {
+            self.pending.remove(0);
+        }
         Merged::New
+    }
+
+    /// Drops the commands below the ledger's `next_nonce`, and those that have expired.
+    pub fn drop_settled(&mut self, next_nonce: u64, now: MeshTimeUs) {
+        self.pending.retain(|Pending { order, .. }| {
+            let end = order.valid_until.max(order.until.unwrap_or_default());
+            order.nonce >= next_nonce && now.to_ms() <= end
+        });
+    }
+
+    /// Returns the nonce for a new command, given the ledger's `next_nonce` at `block_time`.
+    ///
+    /// A node that is up to date fills a gap between the pending commands. One that is not may just
+    /// have missed a command, so it continues after the last.
+    pub fn free_nonce(&self, next_nonce: u64, block_time: TimeMs, now: MeshTimeUs) -> u64 {
+        if is_halted(block_time, now)
+            && let Some(last) = self.pending.last()
+        {
+            return next_nonce.max(last.order.nonce.saturating_add(1));
+        }
+        (next_nonce..u64::MAX)
+            .find(|nonce| self.commands().all(|command| command.nonce != *nonce))
+            .unwrap_or(u64::MAX)
     }
 
     /// Applies the ledger state at a finalised `height`.
     ///
-    /// `active` lists every freeze in effect, and `recorded` lists the pending commands recorded
-    /// since the last call. `active` is ignored if `height` is lower than in the last call.
+    /// `active` lists every freeze in effect. It is ignored if `height` is lower than before.
     pub fn on_ledger(
         &mut self,
         height: Height,
         active: impl IntoIterator<Item = FreezeRecord>,
-        recorded: impl IntoIterator<Item = TxId>,
     ) -> Merged {
-        // Remember the ids of recorded commands even if `height` is out of date.
-        for id in recorded {
-            self.settle(id);
-        }
         if height < self.height {
             return Merged::Known;
-        }
-        if height > self.height {
-            self.thawed.clear();
         }
         self.height = height;
         let mut active: Vec<_> = active.into_iter().collect();
@@ -151,38 +163,34 @@ impl ActiveFreezes {
     }
 
     /// Returns whether the operators have thawed their own recorded `freeze`, but the ledger has
-    /// halted at the block with this `height` and `block_time`. The next block ends a provisional
-    /// thaw.
+    /// halted at a block with this `block_time`.
     ///
     /// Local and free tasks run without the ledger, so the node withholds such a freeze from
     /// [`Self::on_ledger`].
     pub fn is_provisionally_thawed(
         &self,
         freeze: &FreezeRecord,
-        height: Height,
         block_time: TimeMs,
         now: MeshTimeUs,
     ) -> bool {
-        // A wrong clock may have postdated the last block.
-        let is_halted =
-            height == self.height && now.to_ms().0.abs_diff(block_time.0) >= HALTED_AFTER_MS;
-        is_halted && freeze.by == Freezer::Operators && self.thawed.contains(&freeze.scope)
+        let is_thawed = self
+            .last_pending(freeze.scope)
+            .is_some_and(|last| last.order.until.is_none());
+        is_halted(block_time, now) && is_thawed && freeze.by == Freezer::Operators
     }
 
     /// Drops the pending freezes that a vote has overruled: their signers were replaced, or they
     /// were received before the end of a voted thaw's bar. Otherwise operators could evade a vote
     /// with a command that is never recorded.
     pub fn drop_overruled(&mut self, operators: &Operators, bars: &[FreezeBar]) {
-        self.settle_where(
-            |Pending {
-                 order, received, ..
-             }| {
-                !order.is_signed_by(operators)
-                    || bars
-                        .iter()
-                        .any(|bar| bar.check(order.scope, received.to_ms()).is_err())
-            },
-        );
+        self.pending
+            .retain(|pending| pending.order.is_signed_by(operators));
+        for pending in &mut self.pending {
+            let received = pending.received.to_ms();
+            pending.is_barred |= bars
+                .iter()
+                .any(|bar| bar.check(pending.order.scope, received).is_err());
+        }
     }
 
     /// Returns `true` if the agent is frozen at `now`, directly or through its cluster, its sector
@@ -206,11 +214,7 @@ impl ActiveFreezes {
     /// Returns the freeze for exactly this scope at `now`. If there are several, returns the one
     /// that ends last.
     pub fn scope(&self, scope: Scope, now: MeshTimeUs) -> Option<FreezeRecord> {
-        let pending = self
-            .pending
-            .iter()
-            .find(|pending| pending.order.scope == scope)
-            .map(Pending::freeze);
+        let pending = self.last_pending(scope).and_then(Pending::freeze);
         let recorded = self.recorded.get(&scope);
         let last = pending
             .into_iter()
@@ -237,47 +241,29 @@ impl ActiveFreezes {
 
     /// Returns the freezes that the ledger has not recorded. Some may have expired.
     pub fn pending(&self) -> impl Iterator<Item = FreezeRecord> {
-        self.pending.iter().map(Pending::freeze)
+        let scopes: BTreeSet<Scope> = self.commands().map(|command| command.scope).collect();
+        scopes
+            .into_iter()
+            .filter_map(|scope| self.last_pending(scope)?.freeze())
     }
 
-    /// Returns the transaction ids of the pending freezes.
-    pub fn pending_ids(&self) -> impl Iterator<Item = TxId> {
-        self.pending.iter().map(|pending| pending.order.id)
+    /// Returns the commands that wait for a block, in the order of their nonces.
+    pub fn commands(&self) -> impl Iterator<Item = &FreezeCommand> {
+        self.pending.iter().map(|pending| &pending.order)
     }
 
     /// Returns the next time at which a freeze expires.
     pub fn next_change(&self, now: MeshTimeUs) -> Option<MeshTimeUs> {
         let recorded = self.recorded.values().map(|freeze| freeze.until);
         recorded
-            .chain(self.pending.iter().map(|pending| pending.until))
+            .chain(self.commands().filter_map(|command| command.until))
             .map(end_us)
             .filter(|end| *end > now)
             .min()
     }
 
-    /// Returns the number of pending commands dropped because the queue was full.
-    pub const fn dropped(&self) -> u64 {
-        self.dropped
-    }
-
-    fn settle_where(&mut self, is_settled: impl Fn(&Pending) -> bool) {
-        let ids: Vec<_> = self
-            .pending
-            .iter()
-            .filter(|it| is_settled(it))
-            .map(|it| it.order.id)
-            .collect();
-        for id in ids {
-            self.settle(id);
-        }
-    }
-
-    fn settle(&mut self, id: TxId) {
-        self.pending.retain(|pending| pending.order.id != id);
-        self.settled.replace(id);
-        if self.settled.len() > MAX_SETTLED_COMMANDS {
-            self.settled.pop_front();
-        }
+    fn last_pending(&self, scope: Scope) -> Option<&Pending> {
+        self.pending.iter().rfind(|it| it.order.scope == scope)
     }
 }
 

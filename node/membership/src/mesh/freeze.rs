@@ -3,17 +3,19 @@
 //! A node applies a command on receipt and gossips it immediately. The command is then recorded on
 //! the ledger, which is authoritative. Votes and guardians act only through the ledger, so the node
 //! follows them at each final block.
+//!
+//! Every node holds a command until the ledger has used its nonce. Meanwhile it saves the command,
+//! submits it and gossips it again, so the command does not depend on the node that first had it.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
 use mesh30k_api::event_log::ChangeKind;
-use mesh30k_chain::SubmitError;
 use mesh30k_ledger::features::freeze::{
     FreezeCommand, FreezeCommandError, FreezeRecord, Freezer, verify_freeze_command,
 };
 use mesh30k_ledger::features::policy::Policy;
-use mesh30k_ledger::operation::Operation;
 use mesh30k_ledger::rejection::Rejection;
 use mesh30k_ledger::state::StateError;
 use mesh30k_ledger::transaction::SignedTransaction;
@@ -21,7 +23,7 @@ use mesh30k_ledger::types::{TimeMs, TxId};
 use mesh30k_membership_core::freeze::{ActiveFreezes, FreezeView, Merged};
 use mesh30k_p2p::ValidationResult;
 use mesh30k_runtime::inbound::gossip_verdict;
-use mesh30k_runtime::lanes;
+use mesh30k_runtime::{clock, lanes};
 use mesh30k_types::time::TimeUs;
 use parking_lot::Mutex;
 use tokio::sync::watch;
@@ -33,25 +35,24 @@ use crate::mesh_ledger::MeshLedger;
 
 /// Maximum interval between reconciliations with the ledger, even if no freeze is about to expire.
 const POLL_INTERVAL: Duration = Duration::from_secs(5);
+/// Time after which a node sends a pending command again.
+const RESEND_INTERVAL_MS: u64 = 5_000;
+/// Number of the newest pending commands that a node gossips again. Gossip drops a repetition
+/// within a minute, so this stays below the peers' rate limit.
+const GOSSIPED_AGAIN_MAX: usize = 64;
 
-/// An error from applying or recording a freeze or thaw.
+/// An error from applying a freeze or thaw.
 #[derive(Debug, thiserror::Error)]
 pub enum FreezeError {
     /// The command is invalid or is not signed by the operators.
     #[error("the command was rejected")]
     Order(#[from] FreezeCommandError),
-    /// A voted thaw bars the operators from freezing the scope.
+    /// The nonce is not the next one, or a voted thaw bars the freeze.
     #[error("the command was rejected")]
-    Barred(#[source] Rejection),
+    Rejected(#[from] Rejection),
     /// The operator keys cannot be read from the ledger.
     #[error("cannot read the ledger")]
     State(#[from] StateError),
-    /// The freeze is validly signed and in effect, but the ledger did not accept the transaction.
-    #[error("the freeze is in effect but was not recorded on the ledger")]
-    NotRecorded(#[source] SubmitError),
-    /// The thaw is validly signed, but the ledger did not accept the transaction.
-    #[error("the ledger did not accept the thaw, so a freeze that it has recorded stays in effect")]
-    NotThawed(#[source] SubmitError),
 }
 
 /// A callback for freeze changes.
@@ -63,9 +64,17 @@ pub trait FreezeSink: Send + Sync {
     fn on_change(&self, view: &FreezeView);
 }
 
+/// The transaction of a pending command.
+struct Held {
+    signed: SignedTransaction,
+    /// Monotonic time at which this node received it or last sent it.
+    sent_at: TimeMs,
+}
+
 #[derive(Default)]
 struct FreezeState {
     active: ActiveFreezes,
+    held: BTreeMap<TxId, Held>,
     policy: Arc<Policy>,
     /// The last thaw received. The ledger state keeps no reason for a thaw, but the event log shows
     /// it.
@@ -101,27 +110,97 @@ impl FreezeHandle {
         }))
     }
 
-    /// Returns whether a transaction is a freeze or thaw, which must go through [`Self::submit`].
-    pub const fn is_order(signed: &SignedTransaction) -> bool {
-        matches!(signed.tx.op, Operation::Freeze(_) | Operation::Thaw(_))
-    }
-
-    /// Applies a command locally, gossips it and submits it to the ledger.
+    /// Applies a client's command locally, gossips it and submits it to the ledger. This writes
+    /// nothing to disk.
     ///
     /// # Errors
-    /// Returns [`FreezeError`]. After [`FreezeError::NotRecorded`] the freeze is still in effect.
+    /// Returns [`FreezeError`], and the command then has no effect.
     pub fn submit(&self, signed: SignedTransaction) -> Result<TxId, FreezeError> {
-        self.apply_command(&signed)?;
+        let order = self.verify(&signed)?;
+        let id = order.id;
+
+        let mut orders = self.0.orders.lock();
+        if !orders.held.contains_key(&id) {
+            let found = order.nonce;
+            let expected = self.free_nonce(&orders)?;
+            if found < expected {
+                return Err(Rejection::Replayed { found, expected }.into());
+            }
+            if found > expected {
+                return Err(Rejection::NonceAhead { found, expected }.into());
+            }
+            self.merge(&mut orders, order, signed.clone());
+        }
+        drop(orders);
+
+        self.gossip(&signed);
+        self.record(signed);
+        Ok(id)
+    }
+
+    /// Returns the nonce that [`Self::submit`] expects.
+    pub fn pending_nonce(&self) -> Result<u64, StateError> {
+        self.free_nonce(&self.0.orders.lock())
+    }
+
+    fn free_nonce(&self, orders: &FreezeState) -> Result<u64, StateError> {
+        let next_nonce = self.0.ledger.next_command_nonce()?;
+        let block_time = self.0.ledger.finals().borrow().time;
+        let now = self.0.post.now();
+        Ok(orders.active.free_nonce(next_nonce, block_time, now))
+    }
+
+    fn gossip(&self, signed: &SignedTransaction) {
         self.0
             .post
             .publish_bytes(lanes::TOPIC_FREEZE, signed.to_bytes());
-        let is_thaw = matches!(signed.tx.op, Operation::Thaw(_));
-        let submitted = self.0.ledger.submit(self.0.post.now().to_ms(), signed);
-        submitted.map_err(if is_thaw {
-            FreezeError::NotThawed
-        } else {
-            FreezeError::NotRecorded
-        })
+    }
+
+    fn record(&self, signed: SignedTransaction) {
+        if let Err(error) = self.0.ledger.submit(self.0.post.now().to_ms(), signed) {
+            tracing::warn!(rate_limited = true, %error, "cannot record a freeze or thaw yet; retrying");
+        }
+    }
+
+    /// Sends the commands again that have waited too long for a block.
+    fn resend(&self) {
+        let now = clock::monotonic();
+        let mut overdue = Vec::new();
+        for held in self.0.orders.lock().held.values_mut() {
+            if now.since_ms(held.sent_at) >= RESEND_INTERVAL_MS {
+                held.sent_at = now;
+                overdue.push(held.signed.clone());
+            }
+        }
+        overdue.sort_by_key(|signed| signed.tx.nonce);
+
+        // A thaw goes before its freeze, so that a node that missed both does not freeze.
+        for signed in overdue.iter().rev().take(GOSSIPED_AGAIN_MAX) {
+            self.gossip(signed);
+        }
+        for signed in overdue {
+            self.record(signed);
+        }
+    }
+
+    fn held(&self) -> Vec<SignedTransaction> {
+        let orders = self.0.orders.lock();
+        orders.held.values().map(|it| it.signed.clone()).collect()
+    }
+
+    /// Loads the recorded freezes, and the commands that were pending when the node stopped.
+    pub(super) fn restore(&self) {
+        match self.0.ledger.saved_commands() {
+            Ok(saved) => {
+                for signed in saved {
+                    if let Err(error) = self.apply_command(signed) {
+                        tracing::debug!(?error, "dropped a saved freeze or thaw");
+                    }
+                }
+            }
+            Err(error) => tracing::warn!(%error, "cannot read the pending freezes and thaws"),
+        }
+        self.refresh();
     }
 
     /// Applies a gossiped command. The validation result determines whether it is relayed.
@@ -130,7 +209,7 @@ impl FreezeHandle {
             Ok(signed) => signed,
             Err(error) => return gossip_verdict(&error),
         };
-        match self.apply_command(&signed) {
+        match self.apply_command(signed) {
             Ok(Merged::New) => ValidationResult::Accept,
             // The same command with different signatures is still a duplicate.
             Ok(Merged::Known) => ValidationResult::Ignore,
@@ -138,7 +217,7 @@ impl FreezeHandle {
             Err(
                 error @ (FreezeError::Order(FreezeCommandError::Expired { .. })
                 | FreezeError::State(_)
-                | FreezeError::Barred(_)),
+                | FreezeError::Rejected(_)),
             ) => {
                 tracing::debug!(?error, "ignored gossiped freeze command");
                 ValidationResult::Ignore
@@ -166,28 +245,36 @@ impl FreezeHandle {
         *self.0.sink.lock() = Some(sink);
     }
 
-    fn apply_command(&self, signed: &SignedTransaction) -> Result<Merged, FreezeError> {
-        let operators = self.0.ledger.operators()?;
-        let now = self.0.post.now();
-        let order =
-            verify_freeze_command(signed, &operators, &self.0.ledger.context(), now.to_ms())?;
-        // Do not reapply a command that the ledger has already executed: a later thaw may be in
-        // effect.
-        if self.0.ledger.is_past(signed)? {
-            return Ok(Merged::Known);
-        }
+    fn verify(&self, signed: &SignedTransaction) -> Result<FreezeCommand, FreezeError> {
+        let ledger = &self.0.ledger;
+        let now = self.0.post.now().to_ms();
+        let order = verify_freeze_command(signed, &ledger.operators()?, &ledger.context(), now)?;
         if order.until.is_some() {
-            let bars = self.0.ledger.freeze_bars()?;
-            for bar in &bars {
-                bar.check(order.scope, now.to_ms())
-                    .map_err(FreezeError::Barred)?;
+            for bar in ledger.freeze_bars()? {
+                bar.check(order.scope, now)?;
             }
         }
-        Ok(self.merge(order, now))
+        Ok(order)
     }
 
-    fn merge(&self, order: FreezeCommand, now: TimeUs) -> Merged {
+    /// Applies a command unless it is a replay. Its nonce may be ahead, since this node may be
+    /// behind.
+    fn apply_command(&self, signed: SignedTransaction) -> Result<Merged, FreezeError> {
+        let order = self.verify(&signed)?;
         let mut orders = self.0.orders.lock();
+        if order.nonce < self.0.ledger.next_command_nonce()? {
+            return Ok(Merged::Known);
+        }
+        Ok(self.merge(&mut orders, order, signed))
+    }
+
+    fn merge(
+        &self,
+        orders: &mut FreezeState,
+        order: FreezeCommand,
+        signed: SignedTransaction,
+    ) -> Merged {
+        let now = self.0.post.now();
         let id = order.id;
         let scope = order.scope;
         let thaw = order.until.is_none().then(|| order.clone());
@@ -197,14 +284,16 @@ impl FreezeHandle {
             tracing::debug!(%scope, is_thaw = thaw.is_some(), "accepted freeze command ahead of the ledger");
             orders.last_command = Some((id, now));
             orders.last_thaw = thaw;
+            let sent_at = clock::monotonic();
+            orders.held.insert(id, Held { signed, sent_at });
             self.0.post.metrics().freezes.inc();
-            self.publish(&mut orders, now);
+            self.publish(orders, now);
         }
         merged
     }
 
     /// Reconciles with the ledger. After an error, the view stays as it is until the next block.
-    pub(super) fn refresh(&self) {
+    fn refresh(&self) {
         if let Err(error) = self.reconcile() {
             tracing::warn!(%error, "cannot read freezes from the ledger");
         }
@@ -213,40 +302,29 @@ impl FreezeHandle {
     /// Reconciles with the ledger at its last final block, and drops expired freezes.
     fn reconcile(&self) -> Result<(), StateError> {
         let ledger = &self.0.ledger;
-        let pending: Vec<TxId> = self.0.orders.lock().active.pending_ids().collect();
         let tip = *ledger.finals().borrow();
-        let mut recorded = Vec::new();
-        for id in &pending {
-            if ledger.is_recorded(id)? {
-                recorded.push(*id);
-            }
-        }
-        // The order of reads matters. Reading the freezes last ensures that they reflect every
-        // command in `recorded`. Otherwise a freeze could be lost when its pending entry is
-        // dropped.
+        // Read the nonce first, so that the freezes reflect every command that is dropped below.
+        let next_nonce = ledger.next_command_nonce()?;
         let mut active = ledger.freezes()?;
         let policy = ledger.policy()?;
         let now = self.0.post.now();
         let mut orders = self.0.orders.lock();
-        if !pending.is_empty() {
+        orders.active.drop_settled(next_nonce, now);
+        if !orders.held.is_empty() {
             // Read under the lock, so that no command is judged by operators older than those who
             // admitted it.
             orders
                 .active
                 .drop_overruled(&ledger.operators()?, &ledger.freeze_bars()?);
         }
-        active.retain(|freeze| {
-            !orders
-                .active
-                .is_provisionally_thawed(freeze, tip.height, tip.time, now)
-        });
-        orders.active.on_ledger(tip.height, active, recorded);
+        active.retain(|freeze| !orders.active.is_provisionally_thawed(freeze, tip.time, now));
+        orders.active.on_ledger(tip.height, active);
         let has_new_policy = *orders.policy != policy;
         if has_new_policy {
             log_policy(self.0.post.journal(), &orders.policy, &policy);
             orders.policy = Arc::new(policy);
         }
-        let has_settled = !orders.active.pending_ids().eq(pending);
+        let has_settled = orders.active.commands().count() < orders.held.len();
         if has_new_policy || has_settled || orders.active.list(now) != orders.published {
             self.publish(&mut orders, now);
         }
@@ -256,6 +334,9 @@ impl FreezeHandle {
     /// Publishes a new view. This runs under the lock, so that views are published in version
     /// order.
     fn publish(&self, orders: &mut FreezeState, now: TimeUs) {
+        orders
+            .held
+            .retain(|id, _| orders.active.commands().any(|it| it.id == *id));
         orders.version = orders.version.saturating_add(1);
         let view = FreezeView::new(orders.active.clone(), orders.last_command, orders.version)
             .with_policy(Arc::clone(&orders.policy));
@@ -350,6 +431,7 @@ pub(super) async fn run(freezes: FreezeHandle, stop: CancellationToken) {
     let mut finals = freezes.0.ledger.finals();
     loop {
         freezes.refresh();
+        freezes.resend();
         let now = freezes.0.post.now();
         let until_end = freezes
             .next_change(now)
@@ -358,6 +440,28 @@ pub(super) async fn run(freezes: FreezeHandle, stop: CancellationToken) {
             () = stop.cancelled() => return,
             changed = finals.changed() => if changed.is_err() { return },
             () = tokio::time::sleep(until_end.map_or(POLL_INTERVAL, |end| end.min(POLL_INTERVAL))) => {}
+        }
+    }
+}
+
+/// Saves the pending commands whenever they change. This has its own task, because the disk may
+/// hang.
+pub(super) async fn save(freezes: FreezeHandle, stop: CancellationToken) {
+    let mut changes = freezes.watch();
+    // If the saved commands are unreadable, `restore` has reported it.
+    let mut saved = freezes.0.ledger.saved_commands().unwrap_or_default();
+    loop {
+        let held = freezes.held();
+        if held != saved {
+            match freezes.0.ledger.save_commands(&held) {
+                Ok(()) => saved.clone_from(&held),
+                Err(error) => tracing::debug!(%error, "cannot save the pending commands yet"),
+            }
+        }
+        tokio::select! {
+            () = stop.cancelled() => return,
+            _ = changes.changed() => {}
+            () = tokio::time::sleep(POLL_INTERVAL), if held != saved => {}
         }
     }
 }

@@ -133,7 +133,8 @@ impl MeshService {
             move |(ledger, post, stop)| Box::pin(clock::run(me, &**ledger, post, stop)),
         );
         // A node that restarts during a freeze must know of it before its tasks resume.
-        freezes.refresh();
+        freezes.restore();
+        spawn_critical("freeze-saver", freeze::save(freezes.clone(), stop.clone()));
         spawn_critical("freezes", freeze::run(freezes.clone(), stop.clone()));
         spawn_restarted(
             "freeze-topic",

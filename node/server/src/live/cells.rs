@@ -265,7 +265,7 @@ mod tests {
             reason: "drill".into(),
             until,
         };
-        active.on_ledger(Height(1), scopes.iter().map(freeze), []);
+        active.on_ledger(Height(1), scopes.iter().map(freeze));
         FreezeView::new(active, None, 1)
     }
 

@@ -56,7 +56,7 @@ impl ReportCanary {
     pub(crate) fn apply(
         &self,
         working: &mut WorkingState<'_>,
-        call: &Call<'_>,
+        call: &Call,
     ) -> Result<CanaryReported, ExecError> {
         let Self {
             proposal,

@@ -332,7 +332,7 @@ impl Driver {
     }
 
     fn sign(&self, draft: &Draft) -> SignedTransaction {
-        let account = id_of(&draft.from);
+        let account = draft.op.sender(id_of(&draft.from));
         let nonce = query::next_nonce(&self.state, &account).unwrap();
         let tx = Transaction::new(
             &self.context,
@@ -343,7 +343,11 @@ impl Driver {
             draft.op.clone(),
         );
         let signature = Signature([0; 64]);
-        let keys = self.client.signing_keys(&draft.from);
+        let keys = if draft.op.needs_operators() {
+            vec![draft.from.public()]
+        } else {
+            self.client.signing_keys(&draft.from)
+        };
         let signatures = keys
             .into_iter()
             .map(|key| KeyedSignature { key, signature })

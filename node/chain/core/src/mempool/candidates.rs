@@ -1,54 +1,19 @@
 //! Selection of the pending transactions that the next block may include.
 
-use std::cmp::Reverse;
 use std::collections::VecDeque;
 
 use mesh30k_ledger::execute::Urgency;
 use mesh30k_ledger::transaction::SignedTransaction;
-use mesh30k_ledger::types::{AccountId, TimeMs};
+use mesh30k_ledger::types::AccountId;
 
-use super::{AccountQueue, BLOCK_ORDERS_MAX, Mempool};
-
-/// A freeze or thaw command that cannot execute until its account's frozen transactions have used
-/// their nonces.
-#[derive(Debug, PartialEq, Eq)]
-pub(crate) struct BlockedOrder {
-    /// The frozen transaction with the account's next nonce.
-    pub(crate) next: SignedTransaction,
-    pub(crate) order: SignedTransaction,
-}
+use super::{AccountQueue, Mempool};
 
 impl Mempool {
-    /// Gives the places for freeze and thaw commands in the next block to the newest ones that wait
-    /// for a block. The other accounts with a command take ordinary turns.
-    fn assign_order_turns(&mut self, mut next_nonce: impl FnMut(&AccountId) -> u64) {
-        let class = Reverse(Urgency::Order);
-        let holders = self.turns.range((class, 0)..=(class, u64::MAX));
-        let holders: Vec<AccountId> = holders.map(|(_, account)| *account).collect();
-        for account in holders {
-            self.give_turn(account, Urgency::None);
-        }
-        let mut newest: Vec<AccountId> = Vec::new();
-        for (account, nonce) in self.orders.iter().rev() {
-            if newest.len() == BLOCK_ORDERS_MAX {
-                break;
-            }
-            let next = next_nonce(account);
-            if next <= *nonce && self.holds_nonce(account, next) && !newest.contains(account) {
-                newest.push(*account);
-            }
-        }
-        for account in newest.into_iter().rev() {
-            self.advance_turn(account, Urgency::Order);
-        }
-    }
-
     /// Selects up to `limit` candidates for the next block, round-robin across accounts and in
     /// nonce order. Selected accounts move to the back of the queue.
     ///
     /// `next_nonce` returns an account's next nonce as of the parent block. Lower nonces are
-    /// already consumed. The closure is called only for visited accounts, and for those with a
-    /// freeze or thaw command.
+    /// already consumed. The closure is called only for visited accounts.
     ///
     /// If `is_frozen` says that a global freeze is in force, a frozen transaction is a candidate
     /// only if it blocks an exempt one. The result then ends with [`Self::blocked_exempt`], which
@@ -59,7 +24,7 @@ impl Mempool {
         is_frozen: bool,
         mut next_nonce: impl FnMut(&AccountId) -> u64,
     ) -> Vec<SignedTransaction> {
-        self.assign_order_turns(&mut next_nonce);
+        self.advance_turn(AccountId::OPERATORS, Urgency::Order);
         let mut chosen = Vec::new();
         let mut served = Vec::new();
         let mut queues: VecDeque<(&AccountId, u64)> = VecDeque::new();
@@ -86,7 +51,11 @@ impl Mempool {
                 .filter(|own| may_offer(own, nonce));
             if let Some(signed) = own.and_then(|own| own.get(nonce)) {
                 chosen.push(signed.clone());
-                queues.push_back((account, nonce.saturating_add(1)));
+                // Commands are free, so a block takes only one. Otherwise the operators could raise
+                // the base fee, and keep out a vote against them.
+                if *account != AccountId::OPERATORS {
+                    queues.push_back((account, nonce.saturating_add(1)));
+                }
             }
         }
         if turns.next().is_none() {
@@ -100,39 +69,5 @@ impl Mempool {
             chosen.extend(self.blocked_exempt(&chosen));
         }
         chosen
-    }
-
-    /// Returns the newest commands that wait behind a transaction that a global freeze stops, at
-    /// most one per account and as many as a block has places for. Both transactions arrived at or
-    /// before `since`.
-    pub(crate) fn blocked_orders(
-        &self,
-        since: TimeMs,
-        mut next_nonce: impl FnMut(&AccountId) -> u64,
-    ) -> Vec<BlockedOrder> {
-        let mut blocked: Vec<BlockedOrder> = Vec::new();
-        for (account, nonce) in self.orders.iter().rev() {
-            if blocked.len() == BLOCK_ORDERS_MAX {
-                break;
-            }
-            let overdue = |nonce| {
-                let waiting = self.accounts.get(account)?.waiting().get(&nonce)?;
-                (waiting.since <= since).then_some(&waiting.signed)
-            };
-            let Some(order) = overdue(*nonce) else {
-                continue;
-            };
-            let Some(next) = overdue(next_nonce(account)) else {
-                continue;
-            };
-            let is_blocked = next.tx.nonce < *nonce && !next.tx.op.passes_global_freeze();
-            if is_blocked && blocked.iter().all(|other| other.next != *next) {
-                blocked.push(BlockedOrder {
-                    next: next.clone(),
-                    order: order.clone(),
-                });
-            }
-        }
-        blocked
     }
 }

@@ -1,9 +1,10 @@
+use mesh30k_ledger::features::governance::Choice;
 use mesh30k_ledger::key_policy::KeyPolicy;
 use mesh30k_ledger::keys::SecretKey;
-use mesh30k_ledger::operation::{Operation, Thaw, Transfer};
+use mesh30k_ledger::operation::{Operation, Transfer, Vote};
 use mesh30k_ledger::signing::ChainContext;
 use mesh30k_ledger::transaction::Transaction;
-use mesh30k_ledger::types::{ChainId, Hash, Scope, Uftns};
+use mesh30k_ledger::types::{ChainId, Hash, ProposalId, Uftns};
 use proptest::prelude::*;
 
 use super::*;
@@ -63,32 +64,29 @@ fn burst_leaves_capacity_for_other_accounts() {
     assert!(pool.candidates(2, false, |_| 0).contains(&other));
 }
 
-fn thaw(owner: u8, nonce: u64) -> SignedTransaction {
+fn vote(owner: u8, nonce: u64) -> SignedTransaction {
     let mut signed = transaction(owner, nonce, 9);
-    signed.tx.op = Operation::Thaw(Thaw {
-        scope: Scope::Global,
-        reason: "repaired".into(),
-    });
+    signed.tx.op = Operation::Vote(Vote::new(ProposalId(1), Choice::Yes));
     signed
 }
 
-/// Inserts `frozen` transfers of one account, and then its thaw. Returns the thaw.
-fn insert_blocked_thaw(pool: &mut Mempool, owner: u8, frozen: u64) -> SignedTransaction {
+/// Inserts `frozen` transfers of one account, and then its vote. Returns the vote.
+fn insert_blocked_vote(pool: &mut Mempool, owner: u8, frozen: u64) -> SignedTransaction {
     for nonce in 0..frozen {
         insert(pool, TimeMs(0), transaction(owner, nonce, 9)).unwrap();
     }
-    let thaw = thaw(owner, frozen);
+    let vote = vote(owner, frozen);
     let urgent = Assessment {
-        urgency: Urgency::Order,
-        ..assessment(&thaw)
+        urgency: Urgency::Vote,
+        ..assessment(&vote)
     };
-    pool.insert(TimeMs(0), thaw.id(), thaw.clone(), &urgent)
+    pool.insert(TimeMs(0), vote.id(), vote.clone(), &urgent)
         .unwrap();
-    thaw
+    vote
 }
 
 #[test]
-fn frozen_transactions_never_crowd_out_a_thaw() {
+fn frozen_transactions_never_crowd_out_a_vote() {
     const LIMIT: usize = 10;
     for frozen in [0, 1, 9, 10, 11, ACCOUNT_TRANSACTIONS_MAX as u64] {
         let mut pool = Mempool::default();
@@ -96,83 +94,43 @@ fn frozen_transactions_never_crowd_out_a_thaw() {
             insert(&mut pool, TimeMs(0), transaction(owner, 0, 9)).unwrap();
         }
         assert_eq!(pool.candidates(LIMIT, true, |_| 0), []);
-        let thaw = insert_blocked_thaw(&mut pool, 1, frozen);
+        let vote = insert_blocked_vote(&mut pool, 1, frozen);
 
         let mut expected: Vec<_> = (0..frozen)
             .take(LIMIT)
             .map(|nonce| transaction(1, nonce, 9))
             .collect();
-        expected.push(thaw);
+        expected.push(vote);
         assert_eq!(pool.candidates(LIMIT, true, |_| 0), expected);
     }
 }
 
 #[test]
-fn followers_watch_the_transaction_that_blocks_a_thaw() {
-    let mut pool = Mempool::default();
-    for owner in 2..30 {
-        insert(&mut pool, TimeMs(0), transaction(owner, 0, 9)).unwrap();
-        // This thaw is not urgent, because it would fail. Anyone can send one.
-        insert(&mut pool, TimeMs(0), thaw(owner, 1)).unwrap();
-    }
-    let order = insert_blocked_thaw(&mut pool, 1, 2);
-    insert(&mut pool, TimeMs(0), transaction(1, 3, 9)).unwrap();
-    let behind = |nonce| {
-        [candidates::BlockedOrder {
-            next: transaction(1, nonce, 9),
-            order: order.clone(),
-        }]
-    };
-    assert_eq!(pool.blocked_orders(TimeMs(0), |_| 0), behind(0));
-    assert_eq!(pool.blocked_orders(TimeMs(0), |_| 1), behind(1));
-    assert_eq!(
-        pool.blocked_orders(TimeMs(0), |_| 2),
-        [],
-        "nothing blocks the thaw"
-    );
-    assert_eq!(
-        pool.blocked_orders(TimeMs(0), |_| 3),
-        [],
-        "the thaw has executed"
-    );
-
-    pool.remove(&order.tx.account, 0);
-    assert_eq!(
-        pool.blocked_orders(TimeMs(0), |_| 0),
-        [],
-        "no leader can cross the gap"
-    );
-    insert(&mut pool, TimeMs(7), transaction(1, 0, 9)).unwrap();
-    assert_eq!(pool.blocked_orders(TimeMs(6), |_| 0), []);
-    assert_eq!(pool.blocked_orders(TimeMs(7), |_| 0), behind(0));
-}
-
-#[test]
 fn only_an_exempt_transaction_replaces_a_frozen_one() {
     let mut pool = Mempool::default();
-    let pending_thaw = insert_blocked_thaw(&mut pool, 1, 1);
+    let pending_vote = insert_blocked_vote(&mut pool, 1, 1);
     for other in [
         transaction(1, 0, 8),
         transaction(1, 1, 8),
-        pending_thaw,
-        thaw(2, 0),
+        pending_vote,
+        vote(2, 0),
     ] {
         pool.remove_frozen_conflict(&other);
         assert_eq!(pool.len(), 2);
     }
-    pool.remove_frozen_conflict(&thaw(1, 0));
-    assert_eq!(insert(&mut pool, TimeMs(0), thaw(1, 0)), Ok(true));
+    pool.remove_frozen_conflict(&vote(1, 0));
+    assert_eq!(insert(&mut pool, TimeMs(0), vote(1, 0)), Ok(true));
 }
 
 #[test]
-fn frozen_transactions_behind_a_gap_or_a_thaw_are_not_candidates() {
+fn frozen_transactions_behind_a_gap_or_a_vote_are_not_candidates() {
     let mut pool = Mempool::default();
-    let thaw = insert_blocked_thaw(&mut pool, 1, 5);
+    let vote = insert_blocked_vote(&mut pool, 1, 5);
     insert(&mut pool, TimeMs(0), transaction(1, 6, 9)).unwrap();
-    pool.remove(&thaw.tx.account, 1);
+    pool.remove(&vote.tx.account, 1);
     assert_eq!(
         pool.candidates(10, true, |_| 0),
-        [transaction(1, 0, 9), thaw]
+        [transaction(1, 0, 9), vote]
     );
     assert_eq!(pool.candidates(10, true, |_| 1), []);
 }
@@ -180,13 +138,13 @@ fn frozen_transactions_behind_a_gap_or_a_thaw_are_not_candidates() {
 /// Followers accuse a leader whose full blocks have several transactions of one account and none of
 /// another.
 #[test]
-fn blocked_thaw_does_not_take_the_turn_of_another_account() {
+fn blocked_vote_does_not_take_the_turn_of_another_account() {
     let mut pool = Mempool::default();
-    let blocked = insert_blocked_thaw(&mut pool, 1, 50);
-    insert(&mut pool, TimeMs(0), thaw(2, 0)).unwrap();
+    let blocked = insert_blocked_vote(&mut pool, 1, 50);
+    insert(&mut pool, TimeMs(0), vote(2, 0)).unwrap();
     assert_eq!(
         pool.candidates(2, true, |_| 0),
-        [transaction(1, 0, 9), thaw(2, 0), blocked]
+        [transaction(1, 0, 9), vote(2, 0), blocked]
     );
 }
 
@@ -195,20 +153,20 @@ fn accounts_take_turns_to_go_first_during_a_freeze() {
     let mut pool = Mempool::default();
     insert(&mut pool, TimeMs(0), transaction(3, 0, 9)).unwrap();
     for owner in [1, 2] {
-        insert(&mut pool, TimeMs(0), thaw(owner, 0)).unwrap();
+        insert(&mut pool, TimeMs(0), vote(owner, 0)).unwrap();
     }
-    assert_eq!(pool.candidates(10, true, |_| 0), [thaw(1, 0), thaw(2, 0)]);
-    assert_eq!(pool.candidates(10, true, |_| 0), [thaw(2, 0), thaw(1, 0)]);
+    assert_eq!(pool.candidates(10, true, |_| 0), [vote(1, 0), vote(2, 0)]);
+    assert_eq!(pool.candidates(10, true, |_| 0), [vote(2, 0), vote(1, 0)]);
 }
 
 #[test]
-fn rebroadcast_sends_a_thaw_once_with_the_transactions_that_block_it() {
+fn rebroadcast_sends_a_vote_once_with_the_transactions_that_block_it() {
     for frozen in 0..20 {
         let mut pool = Mempool::default();
-        let thaw = insert_blocked_thaw(&mut pool, 1, frozen);
+        let vote = insert_blocked_vote(&mut pool, 1, frozen);
         let resent = pool.overdue(TimeMs(0), 100);
         assert_eq!(
-            resent.iter().filter(|signed| **signed == thaw).count(),
+            resent.iter().filter(|signed| **signed == vote).count(),
             1,
             "behind {frozen}"
         );
@@ -218,15 +176,15 @@ fn rebroadcast_sends_a_thaw_once_with_the_transactions_that_block_it() {
 }
 
 #[test]
-fn rebroadcast_never_separates_a_thaw_from_the_transactions_that_block_it() {
+fn rebroadcast_never_separates_a_vote_from_the_transactions_that_block_it() {
     for limit in RESENT_PER_ACCOUNT_MAX + 1..30 {
         let mut pool = Mempool::default();
         for owner in 2..12 {
             insert(&mut pool, TimeMs(0), transaction(owner, 0, 9)).unwrap();
         }
-        let thaw = insert_blocked_thaw(&mut pool, 1, 20);
+        let vote = insert_blocked_vote(&mut pool, 1, 20);
         let is_complete =
-            |batch: Vec<_>| batch.contains(&thaw) && batch.contains(&transaction(1, 0, 9));
+            |batch: Vec<_>| batch.contains(&vote) && batch.contains(&transaction(1, 0, 9));
         assert!(
             (0..3).any(|_| is_complete(pool.overdue(TimeMs(0), limit))),
             "limit {limit}"
@@ -498,125 +456,50 @@ fn insert_urgent(
     pool.insert(TimeMs(0), signed.id(), signed, &assessment)
 }
 
+fn command(nonce: u64) -> SignedTransaction {
+    let mut signed = transaction(1, nonce, 9);
+    signed.tx.account = AccountId::OPERATORS;
+    signed
+}
+
 #[test]
-fn flood_of_freezes_delays_neither_guardians_nor_votes_nor_payments() {
+fn each_block_takes_one_command_and_a_flood_of_them_delays_nothing() {
     let mut pool = Mempool::default();
-    let ordinary = payment(0, 0, 150);
-    let vote = payment(1, 0, 150);
-    let signal = payment(2, 0, 150);
-    assert_eq!(insert(&mut pool, TimeMs(0), ordinary.clone()), Ok(true));
-    for owner in 10..2_000 {
-        assert_eq!(
-            insert_urgent(&mut pool, payment(owner, 0, 150), Urgency::Order),
-            Ok(true)
-        );
-    }
-    assert_eq!(
-        insert_urgent(&mut pool, vote.clone(), Urgency::Vote),
-        Ok(true)
-    );
-    assert_eq!(
-        insert_urgent(&mut pool, signal.clone(), Urgency::Signal),
-        Ok(true)
-    );
-    let [first, second, third] = [1_997, 1_998, 1_999].map(|owner| payment(owner, 0, 150));
-    assert_eq!(
-        pool.candidates(6, false, |_| 0),
-        [signal, first, second, third, vote, ordinary]
-    );
-}
+    let [ordinary, vote, signal] = [0, 1, 2].map(|owner| payment(owner, 0, 150));
+    insert(&mut pool, TimeMs(0), ordinary.clone()).unwrap();
+    let accepted = (0..1_000)
+        .filter(|nonce| insert_urgent(&mut pool, command(*nonce), Urgency::Order).is_ok());
+    assert_eq!(accepted.count(), POOL_COMMANDS_MAX);
+    insert_urgent(&mut pool, vote.clone(), Urgency::Vote).unwrap();
+    insert_urgent(&mut pool, signal.clone(), Urgency::Signal).unwrap();
 
-#[test]
-fn flood_of_freezes_cannot_empty_full_pool() {
-    let mut pool = full_pool();
-    for owner in (POOL_TRANSACTIONS_MAX as u64..).take(1_000) {
-        assert_eq!(
-            insert_urgent(&mut pool, payment(owner, 0, 15), Urgency::Order),
-            Ok(true)
-        );
-    }
-    let payments = pool
-        .iter()
-        .filter(|signed| signed.tx.fee_limit == Uftns(150))
-        .count();
-    assert_eq!(payments, POOL_TRANSACTIONS_MAX - POOL_ORDERS_MAX - 1);
-}
-
-/// Replaced operators can leave commands in the pool that are behind a nonce gap, or that no block
-/// accepts.
-#[test]
-fn old_commands_and_a_flood_do_not_delay_a_new_freeze() {
-    // With nonce 1, the old commands wait behind a gap.
-    for old_nonce in [0, 1] {
-        let mut pool = Mempool::default();
-        let operator = 100_000;
-        for owner in (operator + 1..).take(2 * POOL_ORDERS_MAX) {
-            assert_eq!(
-                insert_urgent(&mut pool, payment(owner, old_nonce, 15), Urgency::Order),
-                Ok(true)
-            );
-        }
-        for owner in 0..(POOL_TRANSACTIONS_MAX - POOL_ORDERS_MAX) as u64 {
-            assert_eq!(
-                insert(&mut pool, TimeMs(0), payment(owner, 0, 150)),
-                Ok(true)
-            );
-        }
-        let freeze = payment(operator, 0, 15);
-        assert_eq!(
-            insert_urgent(&mut pool, freeze.clone(), Urgency::Order),
-            Ok(true)
-        );
-        assert!(
-            pool.candidates(BLOCK_ORDERS_MAX, false, |_| 0)
-                .contains(&freeze)
-        );
-    }
-}
-
-#[test]
-fn each_block_takes_the_next_of_several_freezes_during_a_flood() {
-    let mut pool = full_pool();
-    let freezes: Vec<_> = (0..10)
-        .map(|nonce| payment(POOL_TRANSACTIONS_MAX as u64, nonce, 15))
-        .collect();
-    for freeze in &freezes {
-        assert_eq!(
-            insert_urgent(&mut pool, freeze.clone(), Urgency::Order),
-            Ok(true)
-        );
-    }
-    for freeze in freezes {
+    assert_eq!(
+        pool.candidates(100, false, |_| 0),
+        [signal, command(0), vote, ordinary]
+    );
+    for nonce in 1..10 {
         let next_nonce = |account: &AccountId| {
-            if *account == freeze.tx.account {
-                freeze.tx.nonce
+            if *account == AccountId::OPERATORS {
+                nonce
             } else {
                 0
             }
         };
-        let chosen = pool.candidates(1, false, next_nonce);
-        assert_eq!(chosen, [freeze]);
+        assert_eq!(pool.candidates(1, false, next_nonce), [command(nonce)]);
     }
-    pool.expire(TimeMs(10));
-    assert!(pool.orders.is_empty());
 }
 
 #[test]
-fn account_loses_priority_with_its_freeze() {
-    let mut pool = Mempool::default();
-    let ordinary = payment(0, 1, 150);
-    assert_eq!(insert(&mut pool, TimeMs(0), ordinary.clone()), Ok(true));
-    for owner in 1..10 {
-        let freeze = payment(owner, 0, 150);
-        let account = freeze.tx.account;
-        assert_eq!(insert_urgent(&mut pool, freeze, Urgency::Order), Ok(true));
-        assert_eq!(
-            insert(&mut pool, TimeMs(0), payment(owner, 1, 150)),
-            Ok(true)
-        );
-        pool.advance(&account, 1);
+fn commands_of_former_operators_and_a_flood_do_not_delay_a_new_freeze() {
+    let mut pool = full_pool();
+    for nonce in 0..POOL_COMMANDS_MAX as u64 {
+        insert_urgent(&mut pool, command(nonce), Urgency::Order).unwrap();
     }
-    assert_eq!(pool.candidates(1, false, |_| 1), [ordinary]);
+
+    let mut freeze = command(0);
+    freeze.tx.valid_until = TimeMs(MAX_FREEZE_MS);
+    insert_urgent(&mut pool, freeze.clone(), Urgency::Order).unwrap();
+    assert_eq!(pool.candidates(1, false, |_| 0), [freeze]);
 }
 
 #[test]

@@ -14,7 +14,7 @@ use mesh30k_ledger::codec::{decode, encode};
 use mesh30k_ledger::operation::Operation;
 use mesh30k_ledger::query;
 use mesh30k_ledger::transaction::SignedTransaction;
-use mesh30k_ledger::types::{AccountId, Height, NodeId, TimeMs, TxId};
+use mesh30k_ledger::types::{AccountId, Height, NodeId, TxId};
 
 use super::carbon::{bad_state, hour_of};
 use super::index::touched;
@@ -25,8 +25,6 @@ use crate::share::Shares;
 
 /// The height at which pruning continues.
 const PRUNED_BELOW_KEY: &[u8] = b"ledger/pruned-below";
-/// The time up to which a snapshot may have skipped blocks.
-const SKIPPED_UNTIL_KEY: &[u8] = b"ledger/skipped-until";
 /// Key prefix of the accounts whose history is kept. The rest of the key is the account.
 const KEPT_ACCOUNT_PREFIX: &[u8] = b"ledger/kept-account/";
 /// Maximum number and size of the blocks in one batch, so that pruning does not delay a commit for
@@ -89,30 +87,6 @@ impl LedgerStore {
         } else {
             self.kv.write(&batch)
         }
-    }
-
-    /// Records that a snapshot skips blocks, none of which is later than `until`.
-    pub fn note_skipped(&self, until: TimeMs) -> Result<(), StoreError> {
-        self.put_misc(SKIPPED_UNTIL_KEY, encode(&until))
-    }
-
-    /// Returns whether a final block with a time of `since` or later may have been pruned or
-    /// skipped.
-    pub fn may_lack_blocks_since(&self, since: TimeMs) -> Result<bool, StoreError> {
-        let skipped = self
-            .kv
-            .get(Table::Misc, SKIPPED_UNTIL_KEY)?
-            .map(|bytes| decode::<TimeMs>(&bytes, 64));
-        let skipped = skipped
-            .transpose()
-            .map_err(|error| corrupt("the time of the last snapshot", &error))?;
-        let first = self.pruned_below()?.max(Height(1));
-        let lacks_early = match self.block(first)? {
-            Some(stored) => first > Height(1) && since <= stored.block.header.time,
-            // An import leaves a gap without recording its time.
-            None => skipped.is_none(),
-        };
-        Ok(lacks_early || skipped.is_some_and(|until| since <= until))
     }
 
     pub(super) fn put_misc(&self, key: &[u8], value: Vec<u8>) -> Result<(), StoreError> {

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use mesh30k_chain_core::LedgerStore;
 use mesh30k_consensus::storage::{FlushMode, MemDisk};
 use mesh30k_ledger::genesis::Genesis;
-use mesh30k_ledger::types::{Height, TimeMs};
+use mesh30k_ledger::types::Height;
 use proptest::prelude::*;
 
 use crate::export::{account, genesis, key, pay, whole};
@@ -113,35 +113,6 @@ fn dust_flood_stays_within_the_size_limits() {
     assert!(
         sizes.iter().all(|bytes| *bytes < 3 * LIMIT_BYTES),
         "{sizes:?}"
-    );
-}
-
-#[test]
-fn pruned_store_knows_that_its_recent_history_is_complete() {
-    let (genesis, _disk, store) = start(3);
-    for _ in 0..9 {
-        pay(&store, &genesis, &key(9), (1, 2));
-    }
-    let time_of = |height| {
-        store
-            .block(Height(height))
-            .unwrap()
-            .unwrap()
-            .block
-            .header
-            .time
-    };
-    let pruned = time_of(5);
-    let kept = time_of(8);
-    assert!(!store.may_lack_blocks_since(TimeMs(0)).unwrap());
-    prune_all(&store);
-    assert!(
-        store.may_lack_blocks_since(pruned).unwrap() && !store.may_lack_blocks_since(kept).unwrap()
-    );
-    store.note_skipped(kept).unwrap();
-    assert!(
-        store.may_lack_blocks_since(kept).unwrap()
-            && !store.may_lack_blocks_since(kept.plus_ms(1)).unwrap()
     );
 }
 

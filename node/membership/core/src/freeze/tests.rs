@@ -15,6 +15,8 @@ const OPERATOR: PublicKey = PublicKey([1; 32]);
 fn order(id: u8, scope: Scope, until: Option<TimeMs>) -> FreezeCommand {
     FreezeCommand {
         id: Hash([id; 32]),
+        nonce: id.into(),
+        valid_until: UNTIL,
         scope,
         reason: format!("order {id}"),
         until,
@@ -79,43 +81,56 @@ fn freeze_covers_its_scope_until_expiry() {
 #[test]
 fn recorded_freeze_holds_after_a_leap_until_the_ledger_decides() {
     let mut active = ActiveFreezes::new();
-    active.on_ledger(Height(1), [frozen(Scope::Global)], []);
+    active.on_ledger(Height(1), [frozen(Scope::Global)]);
     assert!(active.list(end_us(UNTIL)).is_empty());
 
     let leapt = end_us(NOW.to_ms().plus_ms(30 * PERIOD_MS));
     assert!(active.is_frozen(AgentId(7), CLUSTER, leapt));
-    active.on_ledger(Height(2), [], []);
+    active.on_ledger(Height(2), []);
     assert!(active.list(leapt).is_empty());
 }
 
 #[test]
-fn ledger_is_authoritative_and_duplicates_are_ignored() {
+fn ledger_is_authoritative_once_it_has_used_the_nonce() {
     let mut active = ActiveFreezes::new();
-    let freeze = order(1, Scope::Global, Some(UNTIL));
-    let thaw = order(2, Scope::Global, None);
-    active.on_freeze_command(freeze.clone(), NOW);
-    active.on_ledger(Height(5), [frozen(Scope::Global)], [freeze.id]);
+    active.on_freeze_command(order(1, Scope::Global, Some(UNTIL)), NOW);
+    active.drop_settled(1, NOW);
+    assert_eq!(
+        [0, 1, 2].map(|next| active.free_nonce(next, NOW.to_ms(), NOW)),
+        [0, 2, 2]
+    );
+    assert_eq!(active.free_nonce(0, TimeMs(0), NOW), 2, "it is behind");
+
+    active.drop_settled(2, NOW);
+    active.on_ledger(Height(5), [frozen(Scope::Global)]);
     assert_eq!(active.list(NOW), [frozen(Scope::Global)]);
-    active.on_freeze_command(thaw.clone(), NOW);
-    active.on_ledger(Height(6), [], [thaw.id]);
-    assert_eq!(
-        active.on_freeze_command(freeze, NOW),
-        Merged::Known,
-        "a late copy does not freeze again"
-    );
+    active.on_ledger(Height(6), []);
+    active.on_ledger(Height(5), [frozen(Scope::Global)]);
     assert!(active.list(NOW).is_empty());
-    assert_eq!(
-        active.on_ledger(Height(5), [frozen(Scope::Global)], []),
-        Merged::Known,
-        "an older height"
-    );
-    assert!(active.list(NOW).is_empty());
+}
+
+#[test]
+fn order_of_arrival_does_not_matter() {
+    let freeze = order(1, Scope::Global, Some(UNTIL));
+    for (nonce, freezes) in [(0, 1), (1, 1), (2, 0)] {
+        let thaw = FreezeCommand {
+            nonce,
+            ..order(9, Scope::Global, None)
+        };
+        for commands in [[&freeze, &thaw], [&thaw, &freeze]] {
+            let mut active = ActiveFreezes::new();
+            for command in commands {
+                active.on_freeze_command(command.clone(), NOW);
+            }
+            assert_eq!(active.list(NOW).len(), freezes, "{commands:?}");
+        }
+    }
 }
 
 #[test]
 fn g2_unrecorded_commands_never_lift_or_shorten_a_recorded_freeze() {
     let mut active = ActiveFreezes::new();
-    active.on_ledger(Height(1), [frozen(Scope::Global)], []);
+    active.on_ledger(Height(1), [frozen(Scope::Global)]);
     for (id, until) in [(1, None), (2, Some(TimeMs(1_000_001)))] {
         assert_eq!(
             active.on_freeze_command(order(id, Scope::Global, until), NOW),
@@ -135,30 +150,29 @@ fn operators_can_thaw_their_own_freeze_while_the_ledger_is_halted() {
     let block_time = NOW.to_ms();
     let halted = end_us(block_time.plus_ms(HALTED_AFTER_MS));
     let mut active = ActiveFreezes::new();
-    active.on_ledger(Height(1), [own.clone()], []);
-    assert!(!active.is_provisionally_thawed(&own, Height(1), block_time, halted));
+    active.on_ledger(Height(1), [own.clone()]);
+    assert!(!active.is_provisionally_thawed(&own, block_time, halted));
 
     active.on_freeze_command(order(1, Scope::Global, None), NOW);
     assert!(
-        !active.is_provisionally_thawed(&own, Height(1), block_time, NOW),
+        !active.is_provisionally_thawed(&own, block_time, NOW),
         "the ledger may still record it"
     );
-    active.on_ledger(Height(1), [], []);
-    assert!(active.is_provisionally_thawed(&own, Height(1), block_time, halted));
-    assert!(!active.is_provisionally_thawed(&voted, Height(1), block_time, halted));
+    active.on_ledger(Height(1), []);
+    assert!(active.is_provisionally_thawed(&own, block_time, halted));
+    assert!(!active.is_provisionally_thawed(&voted, block_time, halted));
 
     let mut refrozen = active.clone();
     refrozen.on_freeze_command(order(2, Scope::Global, Some(UNTIL)), halted);
-    assert!(!refrozen.is_provisionally_thawed(&own, Height(1), block_time, halted));
+    assert!(!refrozen.is_provisionally_thawed(&own, block_time, halted));
     refrozen.on_freeze_command(order(3, Scope::Global, None), halted);
-    assert!(refrozen.is_provisionally_thawed(&own, Height(1), block_time, halted));
+    assert!(refrozen.is_provisionally_thawed(&own, block_time, halted));
     assert!(
-        active.is_provisionally_thawed(&own, Height(1), TimeMs(u64::MAX), halted),
+        active.is_provisionally_thawed(&own, TimeMs(u64::MAX), halted),
         "a postdated block"
     );
-    assert!(!active.is_provisionally_thawed(&own, Height(2), block_time, halted));
-    active.on_ledger(Height(2), [own.clone()], []);
-    assert!(!active.is_provisionally_thawed(&own, Height(2), block_time, halted));
+    active.drop_settled(2, NOW);
+    assert!(!active.is_provisionally_thawed(&own, block_time, halted));
 }
 
 #[test]
@@ -189,7 +203,7 @@ fn scope_stays_frozen_until_its_last_freeze_ends() {
         until: TimeMs(9_000_000),
         ..frozen(Scope::Global)
     };
-    active.on_ledger(Height(1), [voted.clone(), frozen(Scope::Global)], []);
+    active.on_ledger(Height(1), [voted.clone(), frozen(Scope::Global)]);
     assert_eq!(active.list(end_us(UNTIL)), [voted]);
 }
 
@@ -273,14 +287,12 @@ fn full_pending_queue_drops_oldest_command() {
     active.on_freeze_command(
         FreezeCommand {
             id: Hash::of(b"last"),
+            nonce: 256,
             ..order(0, Scope::Global, Some(UNTIL))
         },
         NOW,
     );
-    assert_eq!(
-        (active.dropped(), active.list(NOW).len()),
-        (1, MAX_PENDING_COMMANDS)
-    );
+    assert_eq!(active.list(NOW).len(), MAX_PENDING_COMMANDS);
     assert!(active.scope(Scope::Global, NOW).is_some());
 }
 
@@ -319,7 +331,7 @@ proptest! {
         for step in steps {
             match step {
                 Step::Order(id, scope, freeze) => { active.on_freeze_command(order(id, scope, freeze.then_some(UNTIL)), now); }
-                Step::Ledger(height, scopes) => { active.on_ledger(Height(height), scopes.into_iter().map(frozen), []); }
+                Step::Ledger(height, scopes) => { active.on_ledger(Height(height), scopes.into_iter().map(frozen)); }
                 Step::Wait(us) => now = now.plus_us(us),
             }
             let listed = active.list(now);

@@ -16,7 +16,7 @@ use mesh30k_membership_core::lead::Lease;
 use mesh30k_p2p::RequestError;
 use mesh30k_runtime::lanes;
 
-use super::{FreezeError, FreezeHandle, MeshHandle};
+use super::{FreezeError, MeshHandle};
 use until::until;
 use world::{AGENTS_EACH, TestNode, World};
 
@@ -505,7 +505,6 @@ async fn freeze_applies_on_receipt_and_thaw_reaches_all_nodes() {
         until: until_ms,
     });
     let signed = world.signed(freeze, 0);
-    assert!(FreezeHandle::is_order(&signed));
     nodes[0].handle().freezes().submit(signed.clone()).unwrap();
     assert!(
         is_frozen(&nodes[0]),

@@ -156,11 +156,14 @@ impl MeshLedger for TestLedger {
     fn policy(&self) -> Result<Policy, StateError> {
         self.read(|state| query::policy(state))
     }
-    fn is_recorded(&self, id: &TxId) -> Result<bool, StateError> {
-        Ok(self.recorded.lock().contains(id))
+    fn next_command_nonce(&self) -> Result<u64, StateError> {
+        self.read(|state| query::next_nonce(state, &AccountId::OPERATORS))
     }
-    fn is_past(&self, signed: &SignedTransaction) -> Result<bool, StateError> {
-        self.is_recorded(&signed.id())
+    fn save_commands(&self, _: &[SignedTransaction]) -> Result<(), StateError> {
+        Ok(())
+    }
+    fn saved_commands(&self) -> Result<Vec<SignedTransaction>, StateError> {
+        Ok(Vec::new())
     }
     fn validators(&self) -> Result<Vec<NodeId>, StateError> {
         Ok(vec![NodeId(1)])
@@ -222,7 +225,7 @@ impl World {
     fn transaction(&self, from: &SecretKey, op: Operation, nonce: u64) -> Transaction {
         Transaction::new(
             &self.ledger.context,
-            account_of(from),
+            op.sender(account_of(from)),
             nonce,
             TimeMs(u64::MAX),
             Uftns::ftns(1),

@@ -209,7 +209,7 @@ fn frozen_and_quarantined_agents_are_skipped_and_the_freeze_is_named() {
         reason: "drill".into(),
         until: TimeMs(u64::MAX),
     };
-    active.on_ledger(Height(1), [freeze.clone()], []);
+    active.on_ledger(Height(1), [freeze.clone()]);
     let on = |hosts: &[u64]| {
         let hosts = Some(hosts.iter().copied().map(NodeId).collect());
         ranked(

@@ -261,6 +261,9 @@ impl Auditor {
     fn fee(&mut self, tx: &Transaction) {
         let weight = 10 + weights::weight(&tx.op);
         self.weight += weight;
+        if tx.op.needs_operators() {
+            return;
+        }
         let fee = (self.rate * weight + 999_999) / 1_000_000;
         let paid = fee.min(self.account(&tx.account).0);
         self.debit(tx.account, paid);
