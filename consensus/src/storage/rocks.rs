@@ -9,6 +9,7 @@ use rocksdb::{
     ErrorKind, IteratorMode, LogLevel, LruCacheOptions, Options, ReadOptions,
 };
 
+use crate::storage::blocking::wait_for_disk;
 use crate::storage::files;
 use crate::storage::flusher::Flusher;
 use crate::storage::log_mark::LogWatch;
@@ -202,7 +203,7 @@ impl RocksStore {
                 Write::Delete { table, key } => native.delete_cf(self.table(*table)?, key),
             }
         }
-        self.db.write(native).map_err(|e| error_from("write", &e))
+        wait_for_disk(|| self.db.write(native)).map_err(|e| error_from("write", &e))
     }
 
     fn read_options(from: &[u8], to: Option<&[u8]>) -> ReadOptions {

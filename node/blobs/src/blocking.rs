@@ -1,7 +1,7 @@
 //! Helpers that keep disk I/O and hashing off the async worker threads.
 
+pub(crate) use mesh30k_runtime::disk::in_place;
 use mesh30k_runtime::supervise::spawn_blocking;
-use tokio::runtime::{Handle, RuntimeFlavor};
 
 use crate::error::BlobError;
 
@@ -12,13 +12,4 @@ pub(crate) async fn on_pool<T: Send + 'static>(
     spawn_blocking("blob-io", work)
         .await
         .map_err(|error| BlobError::Io(error.to_string()))?
-}
-
-/// Runs `work` on this thread. An async worker thread first hands its other tasks to another
-/// thread.
-pub(crate) fn in_place<T>(work: impl FnOnce() -> T) -> T {
-    match Handle::try_current().map(|runtime| runtime.runtime_flavor()) {
-        Ok(RuntimeFlavor::MultiThread) => tokio::task::block_in_place(work),
-        _ => work(),
-    }
 }

@@ -83,7 +83,8 @@ impl ChainHealth {
             tip,
             ordered_height: side
                 .as_ref()
-                .map_or(tip.height, |side| side.shared.core().tip_header().0),
+                .and_then(|side| side.shared.core_unless_stalled())
+                .map_or(tip.height, |core| core.tip_header().0),
             is_validator: side.is_some(),
             leader: side
                 .as_ref()

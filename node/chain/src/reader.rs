@@ -84,8 +84,7 @@ impl LedgerReader {
     /// Runs `read` on the state at the last final block. Commits wait until it returns, so the view
     /// is consistent.
     pub fn read<T>(&self, read: impl FnOnce(&dyn StateRead) -> T) -> T {
-        let _reading = self.0.store.reading();
-        read(&self.0.store)
+        self.0.store.read(read)
     }
 
     /// Returns the store of final blocks and indexes.

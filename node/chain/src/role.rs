@@ -24,7 +24,7 @@ pub(crate) struct ValidatorSide {
 impl ValidatorSide {
     /// Returns the lowest block that is not final, and the validators that it waits for.
     pub(crate) fn awaited_votes(&self) -> Option<(Header, Vec<NodeId>)> {
-        let core = self.shared.core();
+        let core = self.shared.core_unless_stalled()?;
         let (header, missing) = core.tracker.awaited_votes()?;
         // No validator votes before the agreement, so name only those that keep it waiting.
         match core.absent_validators() {

@@ -4,6 +4,7 @@ use std::fs;
 use std::io;
 use std::path::{Path, PathBuf};
 
+use mesh30k_consensus::storage::blocking::wait_for_disk;
 use mesh30k_files::Access;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -73,8 +74,10 @@ pub fn save(path: &Path, value: &impl Serialize) -> Result<(), FileError> {
 /// Replaces a file atomically and durably. After a crash the file has either the old or the new
 /// content.
 pub fn replace(path: &Path, bytes: &[u8]) -> Result<(), FileError> {
-    let written = fs::create_dir_all(path.parent().unwrap_or(path))
-        .and_then(|()| mesh30k_files::replace(path, bytes, Access::Owner));
+    let written = wait_for_disk(|| {
+        fs::create_dir_all(path.parent().unwrap_or(path))?;
+        mesh30k_files::replace(path, bytes, Access::Owner)
+    });
     written.map_err(|source| FileError::unwritten(path, source))
 }
 

@@ -61,6 +61,10 @@ pub(super) fn token(headers: &HeaderMap) -> &str {
 /// elsewhere.
 pub(super) fn scope_of(tokens: &Tokens, headers: &HeaderMap) -> Option<Scope> {
     let secret = token(headers);
+    // The logins are locked while they are saved, and `status` must not wait for the disk.
+    if secret.is_empty() {
+        return None;
+    }
     if tokens.is_owner(secret) {
         return Some(if headers.contains_key(AS_LOGIN_HEADER) {
             Scope::Login

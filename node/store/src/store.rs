@@ -7,6 +7,7 @@ use std::os::unix::fs::DirBuilderExt as _;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use mesh30k_consensus::storage::blocking::wait_for_disk;
 use mesh30k_runtime::clock::monotonic_us;
 use parking_lot::{Mutex, MutexGuard, RwLock};
 use rocksdb::{DB, ReadOptions, WriteBatch};
@@ -34,7 +35,7 @@ type Entry = (Vec<u8>, Vec<u8>);
 
 /// The store of one node. Clones share the same database.
 ///
-/// [`Self::write`] does not wait for the disk, so async code may call it. The other methods block.
+/// [`Self::write`] blocks no other task, so async code may call it. The other methods block.
 #[derive(Clone)]
 pub struct Store(Arc<Shared>);
 
@@ -141,6 +142,10 @@ impl Store {
                 None => native.delete(key),
             }
         }
+        wait_for_disk(|| self.write_native(native))
+    }
+
+    fn write_native(&self, mut native: WriteBatch) -> Result<(), StoreError> {
         let mut writer = self.0.writer()?;
         let number = writer.batches + 1;
         native.merge(

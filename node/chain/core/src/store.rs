@@ -17,6 +17,7 @@ use std::sync::{Arc, OnceLock};
 use borsh::{BorshDeserialize, BorshSerialize};
 use mesh30k_consensus::app::LogPosition;
 use mesh30k_consensus::finality::FinalTip;
+use mesh30k_consensus::storage::blocking::in_place;
 use mesh30k_consensus::storage::{KvStore, ScanLimit, StoreError, Table, WriteBatch};
 use mesh30k_ledger::block::Block;
 use mesh30k_ledger::codec::{decode, encode};
@@ -25,7 +26,7 @@ use mesh30k_ledger::finality::{Certificate, Commitment};
 use mesh30k_ledger::outcome::{DueEvent, Outcome};
 use mesh30k_ledger::query;
 use mesh30k_ledger::smt::is_page;
-use mesh30k_ledger::state::{ChangeSet, Entry, StateError, StateRead};
+use mesh30k_ledger::state::{ChangeSet, Entry, Overlay, StateError, StateRead};
 use mesh30k_ledger::transaction::SignedTransaction;
 use mesh30k_ledger::types::{AccountId, Height, TxId};
 use mesh30k_ledger::validator_set_change::{ValidatorSetChange, VotedSetChange};
@@ -95,6 +96,9 @@ pub struct FinalBlock<'a> {
 pub struct LedgerStore {
     kv: Arc<dyn KvStore>,
     commit: Arc<RwLock<()>>,
+    /// While a block is being written, the previous values of the keys that it changes. Lock it
+    /// after `commit`.
+    undo: Arc<RwLock<Option<Arc<ChangeSet>>>>,
     cache: Arc<StateCache>,
     retention_ms: Option<u64>,
     retained_blocks_min: u64,
@@ -112,6 +116,7 @@ impl LedgerStore {
         Self {
             kv,
             commit: Arc::default(),
+            undo: Arc::default(),
             cache,
             retention_ms: None,
             retained_blocks_min: 0,
@@ -170,6 +175,7 @@ impl LedgerStore {
             }
         }
         let _writing = self.commit.write();
+        let _no_readers = self.undo.write();
         self.cache.replace(changes, || self.kv.write(&batch))
     }
 
@@ -188,6 +194,7 @@ impl LedgerStore {
             put_set_change(&mut batch, handover);
         }
         let _writing = self.commit.write();
+        let _no_readers = self.undo.write();
         self.cache.replace(changes, || self.kv.write(&batch))
     }
 
@@ -243,7 +250,38 @@ impl LedgerStore {
             put_position(&mut batch, position);
         }
         let _writing = self.commit.write();
-        self.cache.change(block.changes, || self.kv.write(&batch))
+        let previous = self.values_before(block.changes)?;
+        *self.undo.write() = Some(Arc::new(previous));
+        let written = self.cache.change(block.changes, || self.kv.write(&batch));
+        *self.undo.write() = None;
+        written
+    }
+
+    fn values_before(&self, changes: &ChangeSet) -> Result<ChangeSet, StoreError> {
+        let keys: Vec<&[u8]> = changes.keys().map(Vec::as_slice).collect();
+        let mut values = vec![None; keys.len()];
+        let read = self.view_many(&keys, &mut |index, value| {
+            if let Some(slot) = values.get_mut(index) {
+                *slot = Some(value.to_vec());
+            }
+        });
+        read.map_err(|error| StoreError::Io {
+            action: "read",
+            reason: error.to_string(),
+        })?;
+        Ok(changes.keys().cloned().zip(values).collect())
+    }
+
+    /// Runs `read` on the state at one final block. It does not wait for the commit of the next
+    /// block, which hangs if the disk does.
+    pub fn read<T>(&self, read: impl FnOnce(&dyn StateRead) -> T) -> T {
+        let undo = self.undo.read();
+        let Some(previous) = &*undo else {
+            return read(self);
+        };
+        let mut state = Overlay::new(self.clone());
+        state.push(Arc::clone(previous));
+        read(&state)
     }
 
     /// Returns the validator-set change made by the last block of an epoch.
@@ -277,7 +315,9 @@ impl LedgerStore {
 
     /// Returns a guard that blocks commits, so that several reads see the same height.
     pub fn reading(&self) -> RwLockReadGuard<'_, ()> {
-        self.commit.read()
+        self.commit
+            .try_read()
+            .unwrap_or_else(|| in_place(|| self.commit.read()))
     }
 
     /// Returns the height, id, commitment and timestamp of the last final block, or `None` at
@@ -379,6 +419,7 @@ impl LedgerStore {
             batch.put(Table::Misc, RESTART_KEY.to_vec(), encode(order));
         }
         let _writing = self.commit.write();
+        let _no_readers = self.undo.write();
         self.cache.change(changes, || self.kv.write(&batch))
     }
 

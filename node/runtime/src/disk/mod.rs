@@ -5,4 +5,5 @@ mod handle;
 mod watch;
 
 pub use handle::DiskHandle;
+pub use mesh30k_consensus::storage::blocking::in_place;
 pub use watch::{DiskLimits, DiskReading, DiskState, DiskWatch};

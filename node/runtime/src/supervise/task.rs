@@ -7,6 +7,7 @@ use std::sync::{Arc, Weak};
 use std::task::{Context, Poll};
 
 use futures::task::AtomicWaker;
+use mesh30k_consensus::storage::blocking::{in_place, is_disk_stalled};
 use parking_lot::{Mutex, MutexGuard};
 use pin_project_lite::pin_project;
 
@@ -121,7 +122,8 @@ pub fn inject_panic(name: &str) -> bool {
 }
 
 pin_project! {
-    /// A future that sets the current task label whenever it is polled.
+    /// A future that sets the current task label whenever it is polled. While the disk is stalled,
+    /// it also keeps the poll from blocking other tasks.
     pub(super) struct Named<F> {
         label: Label,
         running: Option<Arc<Running>>,
@@ -155,12 +157,60 @@ impl<F: Future> Future for Named<F> {
     type Output = F::Output;
 
     fn poll(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<F::Output> {
-        let this = self.project();
+        let mut this = self.project();
         let _entered = this.label.enter();
         if let Some(running) = this.running {
             running.waker.register(context.waker());
             running.panic_if_injected();
         }
-        this.future.poll(context)
+        let mut polled = Poll::Pending;
+        run_poll(&mut || polled = this.future.as_mut().poll(context));
+        polled
+    }
+}
+
+/// Takes a trait object, so that Tokio's code is compiled once and not for each future.
+fn run_poll(poll: &mut dyn FnMut()) {
+    if is_disk_stalled() {
+        in_place(poll);
+    } else {
+        poll();
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use mesh30k_consensus::storage::blocking::wait_for_disk;
+
+    use super::*;
+    use crate::supervise::spawn;
+
+    #[test]
+    fn hanging_write_and_tasks_that_wait_for_it_block_no_other_task() {
+        static DISK: Mutex<()> = Mutex::new(());
+        let runtime = tokio::runtime::Builder::new_multi_thread()
+            .worker_threads(1)
+            .build()
+            .unwrap();
+        let _entered = runtime.enter();
+        let _hanging = DISK.lock();
+        let (began, has_begun) = std::sync::mpsc::sync_channel(4);
+        let touch_disk = move || {
+            began.send(()).unwrap();
+            drop(DISK.lock());
+        };
+
+        let write = touch_disk.clone();
+        spawn("writer", async move { wait_for_disk(write) });
+        has_begun.recv().unwrap();
+        std::thread::sleep(Duration::from_millis(100));
+
+        for _ in 0..3 {
+            let read = touch_disk.clone();
+            spawn("reader", async move { read() });
+            has_begun.recv_timeout(Duration::from_secs(60)).unwrap();
+        }
     }
 }

@@ -22,6 +22,7 @@
 
 mod export;
 pub(crate) mod full_disk;
+mod hanging_disk;
 mod members;
 mod moved;
 mod output;

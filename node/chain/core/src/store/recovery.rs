@@ -74,6 +74,7 @@ impl LedgerStore {
         batch.delete(Table::Misc, super::FENCE_KEY.to_vec());
         batch.delete(Table::Misc, POSITION_KEY.to_vec());
         let _writing = self.commit.write();
+        let _no_readers = self.undo.write();
         self.cache.change(&all, || self.kv.write(&batch))
     }
 
