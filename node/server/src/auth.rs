@@ -20,6 +20,7 @@ use mesh30k_runtime::budget::BudgetPermit;
 use mesh30k_tokens::Tokens;
 
 use super::bearer::{AGENT, OWNER, SPENDER, Scheme, scope_of, token};
+use super::connections::Connection;
 use super::hosts::{AllowedHosts, is_remote};
 use super::live::VIEWERS_MAX;
 use super::problem::ApiError;
@@ -243,6 +244,11 @@ pub(super) async fn authorize(
     next: Next,
 ) -> Result<Response, ApiError> {
     let scope = auth.check(&request)?;
+    if scope.is_some()
+        && let Some(connection) = request.extensions().get::<Arc<Connection>>()
+    {
+        connection.protect();
+    }
     let Some(share) = auth.share(&request, scope)? else {
         return auth.run_unshared(request, next).await;
     };

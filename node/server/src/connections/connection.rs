@@ -1,4 +1,4 @@
-//! Tracks whether each connection is idle or busy, in order to evict the least recently used one.
+//! Least-recently-used eviction of the connections that serve no authenticated request.
 
 use std::collections::BTreeMap;
 use std::pin::Pin;
@@ -12,15 +12,15 @@ use hyper::body::{Frame, SizeHint};
 use parking_lot::{Mutex, MutexGuard};
 use tokio_util::sync::CancellationToken;
 
-/// The idle connections of a listener, in the order in which they became idle.
+/// The unprotected connections of a listener, least recently used first.
 #[derive(Default)]
-pub(super) struct IdleQueue {
+pub(super) struct EvictionQueue {
     last_position: AtomicU64,
     connections: Mutex<BTreeMap<u64, CancellationToken>>,
 }
 
-impl IdleQueue {
-    /// Closes the connection that has been idle longest. Returns false if all connections are busy.
+impl EvictionQueue {
+    /// Closes the least recently used connection. Returns false if all are protected.
     pub(super) fn evict_oldest(&self) -> bool {
         let oldest = self.connections().pop_first();
         oldest.map(|(_, evicted)| evicted.cancel()).is_some()
@@ -32,9 +32,9 @@ impl IdleQueue {
 }
 
 /// The state of one connection.
-pub(super) struct Connection {
-    idle: Arc<IdleQueue>,
-    /// The connection's latest key in the idle queue. Keys are never reused.
+pub(crate) struct Connection {
+    queue: Arc<EvictionQueue>,
+    /// The connection's latest key in the queue. Keys are never reused.
     position: AtomicU64,
     evicted: CancellationToken,
     stall_limit: Mutex<Duration>,
@@ -44,9 +44,9 @@ pub(super) struct Connection {
 
 impl Connection {
     /// Registers a new, idle connection.
-    pub(super) fn new(idle: &Arc<IdleQueue>, stall_limit: Duration) -> Arc<Self> {
+    pub(super) fn new(queue: &Arc<EvictionQueue>, stall_limit: Duration) -> Arc<Self> {
         let connection = Self {
-            idle: Arc::clone(idle),
+            queue: Arc::clone(queue),
             position: AtomicU64::new(0),
             evicted: CancellationToken::new(),
             stall_limit: Mutex::new(stall_limit),
@@ -66,22 +66,27 @@ impl Connection {
         *self.stall_limit.lock()
     }
 
-    /// Marks the connection as busy until the returned guard is dropped.
+    /// Starts a request, which lasts until the returned guard is dropped.
     pub(super) fn begin_request(self: &Arc<Self>, stall_limit: Duration) -> Busy {
         *self.stall_limit.lock() = stall_limit;
-        self.leave_queue();
+        self.enter_queue();
         Busy(Arc::clone(self))
+    }
+
+    /// Protects the connection from eviction until the current request ends.
+    pub(crate) fn protect(&self) {
+        self.leave_queue();
     }
 
     fn enter_queue(&self) {
         self.leave_queue();
-        let position = self.idle.last_position.fetch_add(1, Ordering::Relaxed) + 1;
+        let position = self.queue.last_position.fetch_add(1, Ordering::Relaxed) + 1;
         self.position.store(position, Ordering::Relaxed);
-        self.idle.connections().insert(position, self.evicted());
+        self.queue.connections().insert(position, self.evicted());
     }
 
     fn leave_queue(&self) {
-        self.idle
+        self.queue
             .connections()
             .remove(&self.position.load(Ordering::Relaxed));
     }
@@ -93,7 +98,7 @@ impl Drop for Connection {
     }
 }
 
-/// Guard that protects a connection from eviction.
+/// Guard that ends a request's protection from eviction.
 pub(super) struct Busy(Arc<Connection>);
 
 impl Drop for Busy {

@@ -1,9 +1,9 @@
 //! The accept loop: a bounded number of HTTP/1 connections, with timeouts.
 //!
-//! A connection is *busy* from the end of a request's headers to the end of its response, and
-//! *idle* otherwise. At the limit, a new connection replaces the one that has been idle longest, so
-//! idle sockets cannot lock out `/healthz`. A busy connection times out only when the client stalls
-//! it, so long polls and streams can last.
+//! At the limit, a new connection replaces the least recently used one, unless that one serves a
+//! request with a valid token. Strangers therefore cannot lock out `/healthz` or a freeze, with idle
+//! sockets or with slow requests. A request times out only when the client stalls it, so long polls
+//! and streams can last.
 
 mod coalesce;
 mod connection;
@@ -35,7 +35,8 @@ use tokio::time::{sleep, timeout};
 use tokio_util::sync::CancellationToken;
 
 pub(super) use self::coalesce::Coalesced;
-use self::connection::{Connection, IdleQueue, ResponseBody};
+pub(super) use self::connection::Connection;
+use self::connection::{EvictionQueue, ResponseBody};
 use self::stall::StallTimeout;
 
 /// Maximum number of connections. It exceeds the sum of the limits on requests and streams.
@@ -130,11 +131,11 @@ pub(super) async fn serve_admitted(
     let stop = stop.child_token();
     let _stops_on_drop = stop.clone().drop_guard();
     let slots = Arc::new(Semaphore::new(limits.connections_max as usize));
-    let idle = Arc::new(IdleQueue::default());
+    let evictable = Arc::new(EvictionQueue::default());
     let accept = async {
         loop {
             let Ok((stream, client)) = listener.accept().await else {
-                idle.evict_oldest();
+                evictable.evict_oldest();
                 sleep(ACCEPT_RETRY).await;
                 continue;
             };
@@ -144,7 +145,7 @@ pub(super) async fn serve_admitted(
             }
             if slots.available_permits() == 0 {
                 count_drop();
-                if !idle.evict_oldest() {
+                if !evictable.evict_oldest() {
                     continue;
                 }
             }
@@ -157,7 +158,7 @@ pub(super) async fn serve_admitted(
             let _ = stream.set_nodelay(true);
             let served = serve_one(
                 stream,
-                Connection::new(&idle, limits.stall),
+                Connection::new(&evictable, limits.stall),
                 app.clone(),
                 limits,
                 stop.clone(),
@@ -204,7 +205,8 @@ async fn serve_one(
     let io = TokioIo::new(StallTimeout::new(stream, &connection));
     let evicted = connection.evicted();
     let app = TowerToHyperService::new(app);
-    let service = service_fn(move |request: Request<Incoming>| {
+    let service = service_fn(move |mut request: Request<Incoming>| {
+        request.extensions_mut().insert(Arc::clone(&connection));
         let busy = connection.begin_request(limits.stall_of(request.uri().path()));
         connection
             .has_unread_body

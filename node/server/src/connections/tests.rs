@@ -40,7 +40,12 @@ impl Server {
                 get(move || async move { Body::from_stream(flood()) }),
             )
             .route("/frames", post(frame_sizes))
-            .route("/echo", post(|body: Bytes| async move { body }));
+            .route("/echo", post(|body: Bytes| async move { body }))
+            .route_layer(axum::middleware::map_request(authenticate))
+            .route(
+                "/anonymous",
+                get(move || async move { Body::from_stream(quiet()) }),
+            );
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = listener.local_addr().unwrap();
         let metrics = Metrics::new().unwrap();
@@ -80,6 +85,15 @@ impl Server {
     async fn is_healthy(&self) -> bool {
         until_closed(self.send(HEALTH).await).await.ends_with("ok")
     }
+}
+
+async fn authenticate(request: Request<Body>) -> Request<Body> {
+    request
+        .extensions()
+        .get::<Arc<Connection>>()
+        .unwrap()
+        .protect();
+    request
 }
 
 async fn frame_sizes(body: Body) -> String {
@@ -133,6 +147,15 @@ async fn idle_connections_are_evicted_oldest_first_and_busy_ones_are_kept() {
         1_102 - 64
     );
     assert!(server.metrics.encode(None).unwrap().contains(&dropped));
+}
+
+#[tokio::test]
+async fn requests_without_a_token_cannot_hold_every_slot() {
+    let server = Server::start(2, NEVER, NEVER).await;
+    let mut authenticated = server.stream("/quiet").await;
+    let _stranger = server.stream("/anonymous").await;
+    assert!(server.is_healthy().await);
+    assert!(is_open(&mut authenticated).await);
 }
 
 #[tokio::test]
