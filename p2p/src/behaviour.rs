@@ -17,6 +17,7 @@ use prometheus_client::registry::Registry;
 use crate::address::{ip_of, tcp_address};
 use crate::bulk::Bulk;
 use crate::config::Config;
+use crate::directory::Directory;
 use crate::error::SpawnError;
 use crate::gossip::{self, Gossipsub};
 use crate::members_only::MembersOnly;
@@ -41,7 +42,8 @@ const MAX_NEGOTIATING_STREAMS: usize = 64;
 const LOOKUP_CLOSEST_PEERS: NonZeroUsize = NonZeroUsize::MIN.saturating_add(3);
 /// Size of the per-connection handler event buffer.
 const CONNECTION_EVENTS: usize = 32;
-/// Stands for "no timeout" in a private mesh, where [`crate::deadlines`] ends connections.
+/// Stands for "no timeout" in a private mesh, where [`crate::deadlines`] and [`crate::keepalive`]
+/// end connections.
 const NEVER: Duration = Duration::from_secs(365 * 86_400);
 /// Interval between mDNS queries. A node also sends a query whenever it gets a new address.
 const LAN_QUERY_EVERY: Duration = Duration::from_secs(15);
@@ -205,9 +207,10 @@ pub(crate) fn swarm(
     streams: streams::Behaviour,
     registry: &mut Registry,
     bulk: &Arc<Bulk>,
+    directory: &Arc<Directory>,
 ) -> Result<Swarm<Behaviour>, SpawnError> {
     let (circuits, relayed) = relay::client::new(config.keypair.public().to_peer_id());
-    let transport = transport::build(config, circuits, Arc::clone(bulk))?;
+    let transport = transport::build(config, circuits, Arc::clone(bulk), directory)?;
     let behaviour = Behaviour::new(config, ids, relayed, streams, registry)?;
     let spawner = bulk.sockets.spawner.clone();
     let run = move |task| spawner.spawn("connection", TaskKind::Stream, task);

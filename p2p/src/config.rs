@@ -73,7 +73,8 @@ pub struct Timing {
     /// Time after which a bulk lane closes its unused stream. A bulk connection without streams
     /// closes after one to two more such intervals.
     pub idle_bulk: Duration,
-    /// Interval between pings on a connection. On a public network, also the ping timeout.
+    /// Interval between pings, which measure the round trip. On a public network, also their
+    /// timeout.
     pub ping_interval: Duration,
     /// Timeout for a dial or a handshake.
     pub handshake: Duration,
@@ -97,8 +98,11 @@ pub struct Timing {
     pub discovery: Duration,
     /// In a private mesh, the time after which a guest's inbound connection is closed.
     pub guest_lifetime: Duration,
-    /// In a private mesh, the time without an answered ping after which a direct connection is
-    /// closed.
+    /// In a private mesh, the time without a write after which a direct connection sends a
+    /// keepalive.
+    pub keepalive: Duration,
+    /// In a private mesh, the time without received data after which a direct connection is closed.
+    /// A distant member gets longer.
     pub member_silence: Duration,
 }
 
@@ -119,7 +123,8 @@ impl Default for Timing {
             gossip_heartbeat: Duration::from_secs(3),
             discovery: Duration::from_secs(10),
             guest_lifetime: Duration::from_secs(30),
-            member_silence: Duration::from_secs(7),
+            keepalive: Duration::from_secs(3),
+            member_silence: Duration::from_secs(8),
         }
     }
 }
@@ -129,7 +134,7 @@ impl Timing {
     /// within seconds.
     pub fn private() -> Self {
         Self {
-            ping_interval: Duration::from_secs(2),
+            ping_interval: Duration::from_secs(30),
             handshake: Duration::from_secs(5),
             redial_max: Duration::from_secs(1),
             ..Self::default()

@@ -35,6 +35,7 @@ impl<S: AsyncWrite + Unpin> AsyncWrite for CountedSocket<S> {
     ) -> Poll<io::Result<usize>> {
         let bytes = ready!(Pin::new(&mut self.socket).poll_write(cx, buffer))?;
         self.counters.node.wire_bytes_out.add(bytes);
+        self.counters.node.wire_writes.one();
         Poll::Ready(Ok(bytes))
     }
 

@@ -96,6 +96,9 @@ counters! {
         wire_bytes_in,
         /// Number of bytes written to sockets, for all protocols. TCP/IP headers are not counted.
         wire_bytes_out,
+        /// Number of writes to sockets. On an idle connection, each costs a packet and its
+        /// acknowledgement.
+        wire_writes,
         /// Number of peers disconnected because their connection was no longer needed.
         idle_closed,
         /// Number of peers disconnected for being on another chain.
@@ -118,6 +121,10 @@ counters! {
         duplicates_closed,
         /// Number of connections closed after ping timeouts.
         ping_timeouts,
+        /// Number of connections closed because a member of the private mesh was silent.
+        silent_closed,
+        /// Number of keepalives sent on idle connections of a private mesh.
+        keepalives_sent,
         /// Number of connections closed because a guest's time was over, or the peer joined or left
         /// the private mesh.
         guests_closed,

@@ -1,8 +1,7 @@
 //! Sans-IO deadlines that close connections in a private mesh.
 //!
-//! A connection is closed when a guest has stayed too long, when its peer has joined or left the
-//! mesh, or when a member has stopped answering pings. None of these is a violation, so the peer
-//! may reconnect at once.
+//! A connection is closed when a guest has stayed too long, or when its peer has joined or left the
+//! mesh. Neither is a violation, so the peer may reconnect at once.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -12,7 +11,6 @@ use libp2p::swarm::ConnectionId;
 
 use crate::clock::Instant;
 use crate::logging::peer_span;
-use crate::table::OWN_STALL;
 
 /// Time for which a newly admitted peer keeps its guest connection, so that it receives the
 /// admission's response.
@@ -21,23 +19,12 @@ const ADMISSION_GRACE: Duration = Duration::from_secs(5);
 /// removes it. Lanes and relays refuse it immediately.
 const REMOVAL_GRACE: Duration = Duration::from_millis(500);
 
-/// The reason why a connection is closed.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Expiry {
-    /// The guest's time is over, or the peer has joined or left the mesh.
-    Membership,
-    /// The peer has stopped answering pings.
-    Silence,
-}
-
 #[derive(Debug)]
 struct Watched {
     peer: PeerId,
     is_guest: bool,
     has_applied: bool,
     close_at: Option<Instant>,
-    /// `None` for a guest's connection and for a relayed one.
-    silent_at: Option<Instant>,
 }
 
 /// The deadlines of all connections.
@@ -60,7 +47,6 @@ impl Deadlines {
                 is_guest,
                 has_applied: false,
                 close_at: guest_until,
-                silent_at: None,
             },
         );
     }
@@ -73,13 +59,6 @@ impl Deadlines {
     pub(crate) fn applied(&mut self, peer: PeerId) {
         for one in self.0.values_mut().filter(|one| one.peer == peer) {
             one.has_applied = true;
-        }
-    }
-
-    /// Records an answered ping. The next answer is due at `silent_at`.
-    pub(crate) fn answered(&mut self, id: ConnectionId, silent_at: Instant) {
-        if let Some(one) = self.0.get_mut(&id) {
-            one.silent_at = Some(silent_at);
         }
     }
 
@@ -99,17 +78,10 @@ impl Deadlines {
         }
     }
 
-    /// Removes and returns the connections to close. If this process was paused, silent peers get
-    /// `silence` more time.
-    pub(crate) fn due(&mut self, now: Instant, silence: Duration) -> Vec<(ConnectionId, Expiry)> {
+    /// Removes and returns the connections to close.
+    pub(crate) fn due(&mut self, now: Instant) -> Vec<ConnectionId> {
         let mut due = Vec::new();
-        for (id, one) in &mut self.0 {
-            if one
-                .silent_at
-                .is_some_and(|at| now.saturating_duration_since(at) > OWN_STALL)
-            {
-                one.silent_at = Some(now + silence);
-            }
+        for (id, one) in &self.0 {
             if one.close_at.is_some_and(|at| at <= now) {
                 let _span = peer_span(&one.peer).entered();
                 if one.is_guest {
@@ -120,25 +92,17 @@ impl Deadlines {
                 } else {
                     tracing::debug!("closing connection: the peer is no longer a member");
                 }
-                due.push((*id, Expiry::Membership));
-            } else if one.silent_at.is_some_and(|at| at <= now) {
-                let _span = peer_span(&one.peer).entered();
-                tracing::debug!("closing connection: the peer does not answer pings");
-                due.push((*id, Expiry::Silence));
+                due.push(*id);
             }
         }
-        for (id, _) in &due {
+        for id in &due {
             self.closed(*id);
         }
         due
     }
 
     pub(crate) fn next_wakeup(&self) -> Option<Instant> {
-        self.0
-            .values()
-            .flat_map(|one| [one.close_at, one.silent_at])
-            .flatten()
-            .min()
+        self.0.values().filter_map(|one| one.close_at).min()
     }
 }
 
@@ -147,7 +111,6 @@ mod tests {
     use super::*;
     use crate::clock;
 
-    const SILENCE: Duration = Duration::from_secs(7);
     const LIFETIME: Duration = Duration::from_secs(30);
 
     #[test]
@@ -172,25 +135,10 @@ mod tests {
             deadlines.reclassify(t + REMOVAL_GRACE / 2, |_| is_guest);
             assert_eq!(deadlines.next_wakeup(), after.map(|after| t + after));
             assert_eq!(
-                deadlines.due(t + LIFETIME, SILENCE).len(),
+                deadlines.due(t + LIFETIME).len(),
                 usize::from(after.is_some())
             );
             assert_eq!(deadlines.next_wakeup(), None);
         }
-    }
-
-    #[test]
-    fn silence_closes_connection_unless_this_process_was_paused() {
-        let t = clock::now();
-        let id = ConnectionId::new_unchecked(1);
-        let mut deadlines = Deadlines::default();
-        deadlines.established(id, PeerId::random(), None);
-        deadlines.answered(id, t + SILENCE);
-        let woke = t + 2 * SILENCE;
-        assert_eq!(deadlines.due(woke, SILENCE), []);
-        assert_eq!(
-            deadlines.due(woke + SILENCE, SILENCE),
-            [(id, Expiry::Silence)]
-        );
     }
 }

@@ -63,6 +63,7 @@ async fn shake_hands(address: Multiaddr) -> Option<PeerId> {
         &Keypair::generate_ed25519(),
         DIAL_BACK_TIMEOUT,
         STREAMS_MAX,
+        None,
         sockets,
     )
     .ok()?;

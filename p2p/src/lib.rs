@@ -131,6 +131,7 @@ mod guest_eviction;
 mod hole_punches;
 mod identity;
 mod inbound_limits;
+mod keepalive;
 mod known_hosts;
 mod lane;
 mod link_delay;

@@ -210,6 +210,7 @@ mod tests {
             keypair,
             Duration::from_secs(30),
             crate::config::STREAMS_MAX,
+            None,
             tcp::tokio::Transport::new(tcp::Config::default()),
         )
         .unwrap()

@@ -19,12 +19,12 @@ use crate::spawner::Spawner;
 /// Idle time before the first TCP keepalive probe.
 const PROBE_AFTER: Duration = Duration::from_secs(4);
 const PROBE_EVERY: Duration = Duration::from_secs(1);
-const PROBES: u32 = 3;
-/// Time without an acknowledgement after which the kernel closes a main connection.
-const MAIN_SILENCE_MAX: Duration = Duration::from_secs(7);
-/// The same for a bulk connection. It fills the routers' queues, so it may lose one packet several
-/// times in a row. It still ends early if the peer is gone, because its main connection does.
-const BULK_SILENCE_MAX: Duration = Duration::from_secs(60);
+/// Time without an acknowledgement after which the kernel closes a main connection of a public
+/// network. At a round trip of 600 ms, TCP can resend a packet three times.
+const PUBLIC_SILENCE_MAX: Duration = Duration::from_secs(12);
+/// The same where another mechanism notices a dead peer first. A bulk connection ends with its main
+/// connection, and a private mesh has [`crate::keepalive`].
+const FALLBACK_SILENCE_MAX: Duration = Duration::from_secs(60);
 /// Limit on the unsent data in the kernel (`TCP_NOTSENT_LOWAT`). The rest waits in the multiplexer,
 /// where the streams take turns. Data in flight does not count.
 #[cfg(target_os = "linux")]
@@ -35,6 +35,7 @@ pub(crate) type Socket = CountedSocket<Either<Compat<DuplexStream>, Compat<TcpSt
 /// What all TCP sockets of a node share.
 pub(crate) struct Sockets {
     pub(crate) delays: LinkDelays,
+    pub(crate) is_membership_closed: bool,
     pub(crate) seed: u64,
     pub(crate) spawner: Spawner,
     pub(crate) counters: Arc<Live>,
@@ -43,12 +44,17 @@ pub(crate) struct Sockets {
 impl Sockets {
     /// Prepares the socket of a main connection. `dialled` is `None` if the peer has dialled.
     pub(crate) fn main(&self, socket: TcpStream, dialled: Option<&Multiaddr>) -> Socket {
-        self.prepare(socket, dialled, MAIN_SILENCE_MAX)
+        let silence_max = if self.is_membership_closed {
+            FALLBACK_SILENCE_MAX
+        } else {
+            PUBLIC_SILENCE_MAX
+        };
+        self.prepare(socket, dialled, silence_max)
     }
 
     /// Like [`Self::main`], for a bulk connection.
     pub(crate) fn bulk(&self, socket: TcpStream, dialled: Option<&Multiaddr>) -> Socket {
-        self.prepare(socket, dialled, BULK_SILENCE_MAX)
+        self.prepare(socket, dialled, FALLBACK_SILENCE_MAX)
     }
 
     fn prepare(
@@ -76,19 +82,19 @@ impl Sockets {
 ///
 /// Keepalive is used instead of frequent libp2p pings, which would time out when the peer's process
 /// is busy. Keepalive probes are answered by the peer's kernel as long as its buffers have space.
-#[cfg_attr(not(target_os = "linux"), expect(unused_variables))]
 fn set_options(socket: &TcpStream, silence_max: Duration) -> io::Result<()> {
     socket.set_nodelay(true)?;
     if socket.peer_addr()?.ip().is_loopback() {
         return Ok(());
     }
 
+    let probes = silence_max.saturating_sub(PROBE_AFTER).as_secs() / PROBE_EVERY.as_secs();
     let socket = SockRef::from(socket);
     socket.set_tcp_keepalive(
         &TcpKeepalive::new()
             .with_time(PROBE_AFTER)
             .with_interval(PROBE_EVERY)
-            .with_retries(PROBES),
+            .with_retries(u32::try_from(probes).map_err(io::Error::other)?),
     )?;
     #[cfg(target_os = "linux")]
     {

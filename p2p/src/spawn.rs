@@ -55,13 +55,22 @@ pub fn spawn(mut config: Config) -> Result<(Control, Events), SpawnError> {
     let stop_on_error = shutdown.clone().drop_guard();
     let sockets = Sockets {
         delays: config.link_delays.clone(),
+        is_membership_closed: config.is_membership_closed,
         seed: config.seed,
         spawner: spawner.clone(),
         counters: Arc::clone(&counters),
     };
     let streams = streams::Behaviour::default();
     let bulk = Bulk::start(&config, sockets, streams.direct_control(), shutdown)?;
-    let mut swarm = behaviour::swarm(&config, message_ids.clone(), streams, &mut registry, &bulk)?;
+    let directory = Arc::new(Directory::default());
+    let mut swarm = behaviour::swarm(
+        &config,
+        message_ids.clone(),
+        streams,
+        &mut registry,
+        &bulk,
+        &directory,
+    )?;
     for address in &config.listen {
         transport::listen(&mut swarm, address.clone()).map_err(|source| SpawnError::Listen {
             address: address.clone(),
@@ -82,7 +91,7 @@ pub fn spawn(mut config: Config) -> Result<(Control, Events), SpawnError> {
     let hub = Arc::new(Hub {
         spawner: spawner.clone(),
         streams,
-        directory: Arc::new(Directory::default()),
+        directory,
         counters,
         commands: commands_in,
         reports: reports_in,

@@ -237,13 +237,6 @@ impl Task {
                 self.on_identified(peer_id, info);
             }
             ServicesEvent::Ping(ping) => {
-                // A relayed connection ends with the direct ones that carry it, and its pings queue
-                // behind bulk data.
-                if ping.result.is_ok() && self.table.is_direct(&ping.peer, ping.connection) {
-                    self.members
-                        .deadlines
-                        .answered(ping.connection, clock::now() + self.timing.member_silence);
-                }
                 if self
                     .table
                     .pinged(&ping.peer, ping.connection, ping.result.ok())

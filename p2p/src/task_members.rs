@@ -17,7 +17,7 @@ use crate::address_book::{AddressBook, split_peer};
 use crate::behaviour::Behaviour;
 use crate::clock::{self, Instant};
 use crate::config::Config;
-use crate::deadlines::{Deadlines, Expiry};
+use crate::deadlines::Deadlines;
 use crate::directory::Direction;
 use crate::redial::{Redial, Target};
 use crate::task::{Purpose, Task};
@@ -127,11 +127,8 @@ impl Task {
                 self.dial_relayed(now, peer);
             }
         }
-        for (id, expiry) in self.members.deadlines.due(now, self.timing.member_silence) {
-            match expiry {
-                Expiry::Membership => self.count().guests_closed.one(),
-                Expiry::Silence => self.count().ping_timeouts.one(),
-            }
+        for id in self.members.deadlines.due(now) {
+            self.count().guests_closed.one();
             self.swarm.close_connection(id);
         }
     }
@@ -239,14 +236,6 @@ impl Task {
         self.members
             .deadlines
             .established(id, peer, is_guest.then(|| now + stay));
-        if !is_guest && self.table.is_direct(&peer, id) {
-            // A member that regards this node as a guest answers no pings. It closes the connection
-            // within this time, unless it has gone to sleep.
-            self.members.deadlines.answered(
-                id,
-                now + self.timing.guest_lifetime.max(self.timing.idle_connection),
-            );
-        }
         // The peer's class may have changed since the handlers were chosen.
         self.members
             .deadlines

@@ -19,7 +19,9 @@ use crate::address::{ip_of, port_of};
 use crate::bulk::{Bulk, NotMain};
 use crate::config::{Config, TransportKind};
 use crate::counted_socket::CountedSocket;
+use crate::directory::Directory;
 use crate::error::SpawnError;
+use crate::keepalive::{self, Keepalives};
 use crate::muxer::Muxer;
 use crate::resolver::Resolver;
 
@@ -31,26 +33,40 @@ pub(crate) fn build(
     config: &Config,
     circuits: relay::client::Transport,
     bulk: Arc<Bulk>,
+    directory: &Arc<Directory>,
 ) -> Result<Carrier, SpawnError> {
     let keypair = &config.keypair;
     let timeout = config.timing.handshake;
     let streams_max = config.streams_max();
+    let keepalives = config.is_membership_closed.then(|| {
+        Arc::new(Keepalives {
+            timing: config.timing,
+            classifier: config.classifier.clone(),
+            directory: Arc::clone(directory),
+            counters: Arc::clone(&bulk.sockets.counters),
+        })
+    });
+
     let direct = match config.transport {
         TransportKind::Memory => {
             let counters = Arc::clone(&bulk.sockets.counters);
             let sockets =
                 MemoryTransport::default().map(move |socket, _| CountedSocket { socket, counters });
-            secured(keypair, timeout, streams_max, sockets)?
+            secured(keypair, timeout, streams_max, keepalives, sockets)?
         }
-        TransportKind::Net => net(config, bulk)?,
+        TransportKind::Net => net(config, bulk, keepalives)?,
     };
-    Ok(secured(keypair, timeout, streams_max, circuits)?
+    Ok(secured(keypair, timeout, streams_max, None, circuits)?
         .or_transport(direct)
         .map(|either, _| either.into_inner())
         .boxed())
 }
 
-fn net(config: &Config, bulk: Arc<Bulk>) -> Result<Carrier, SpawnError> {
+fn net(
+    config: &Config,
+    bulk: Arc<Bulk>,
+    keepalives: Option<Arc<Keepalives>>,
+) -> Result<Carrier, SpawnError> {
     let sockets = tcp::tokio::Transport::default().and_then(move |socket, endpoint| async move {
         Ok::<_, NotMain>(match endpoint {
             ConnectedPoint::Dialer { address, .. } => bulk.sockets.main(socket.0, Some(&address)),
@@ -65,6 +81,7 @@ fn net(config: &Config, bulk: Arc<Bulk>) -> Result<Carrier, SpawnError> {
         &config.keypair,
         config.timing.handshake,
         config.streams_max(),
+        keepalives,
         sockets,
     )?;
     Ok(Resolver::new(carrier).boxed())
@@ -74,6 +91,7 @@ pub(crate) fn secured<T>(
     keypair: &Keypair,
     timeout: Duration,
     streams_max: usize,
+    keepalives: Option<Arc<Keepalives>>,
     sockets: T,
 ) -> Result<Carrier, SpawnError>
 where
@@ -89,7 +107,11 @@ where
     let upgraded = sockets
         .upgrade(Version::V1Lazy)
         .authenticate(noise)
-        .multiplex(yamux)
+        .multiplex_ext(move |peer, _| keepalive::Upgrade {
+            yamux,
+            peer: *peer,
+            keepalives,
+        })
         .timeout(timeout)
         .boxed();
     Ok(upgraded

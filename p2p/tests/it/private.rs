@@ -311,3 +311,33 @@ async fn member_is_found_at_its_new_address() {
         "the first dial has not timed out yet"
     );
 }
+
+#[tokio::test]
+async fn keepalives_hold_a_connection_and_silence_ends_it() {
+    let timed = |keepalive| {
+        move |config: &mut Config| {
+            config.timing.keepalive = keepalive;
+            config.timing.member_silence = Duration::from_secs(1);
+        }
+    };
+    let often = timed(Duration::from_millis(10));
+    let (mut host, idle, hung) = tokio::join!(
+        Member::with(1, often),
+        Member::with(2, often),
+        Member::with(3, timed(TIMEOUT))
+    );
+
+    idle.knows(&[], &[&host]);
+    host.knows(&[&idle], &[]);
+    eventually("the silence limit has passed twice", || {
+        idle.control.counters().node.keepalives_sent > 200
+    })
+    .await;
+    host.ask(&idle, Lane::SYNC).await.unwrap();
+    assert_eq!(host.control.counters().node.silent_closed, 0);
+
+    hung.knows(&[], &[&host]);
+    host.knows(&[&idle, &hung], &[]);
+    host.node.down(hung.id()).await;
+    assert!(host.control.counters().node.silent_closed > 0);
+}
