@@ -9,6 +9,7 @@ use mesh30k_consensus::storage::blocking::{is_disk_stalled, wait_for_disk};
 use mesh30k_ledger::types::NodeId;
 use mesh30k_membership::mesh::MeshService;
 use mesh30k_p2p::{Control, Event, Events, ValidationResult};
+use mesh30k_runtime::inbound::forward_only_if_public;
 use mesh30k_runtime::supervise::spawn_critical;
 use mesh30k_runtime::{access, lanes};
 use tokio::sync::mpsc;
@@ -125,7 +126,8 @@ async fn handle_gossip(
             ValidationResult::Ignore
         } else if topic == lanes::TOPIC_BLOCK {
             let node = ledger.reader().roster().node_of(&from).unwrap_or(NodeId(0));
-            mesh30k_p2p::peer_span(&from).in_scope(|| announcer.on_announcement(node, &data))
+            let _span = mesh30k_p2p::peer_span(&from).entered();
+            forward_only_if_public(&control, announcer.on_announcement(node, &data))
         } else if let Some(mesh) = mesh.get()
             && mesh.on_gossip(&topic, from, &data, token)
         {

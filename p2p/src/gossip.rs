@@ -174,8 +174,20 @@ pub(crate) fn build(
 ) -> Result<Gossipsub, SpawnError> {
     let refused = |e: &dyn std::fmt::Display| SpawnError::Gossip(e.to_string());
     let mut builder = ConfigBuilder::default();
-    if !config.is_membership_closed {
+    if config.is_membership_closed {
+        // A publisher is connected to every member, so IHAVE would name only messages that the
+        // receiver has.
         builder
+            .flood_publish(true)
+            .gossip_lazy(0)
+            .gossip_factor(0.0);
+    } else {
+        // By default, each heartbeat sends IHAVE to a quarter of a topic's peers, about 20 in a
+        // 100-node network. Message loss is rare, so that much traffic is not justified.
+        builder
+            .flood_publish(false)
+            .gossip_lazy(GOSSIP_LAZY)
+            .gossip_factor(GOSSIP_FACTOR)
             .prune_backoff(PUBLIC_BACKOFF)
             .unsubscribe_backoff(PUBLIC_BACKOFF);
     }
@@ -187,15 +199,10 @@ pub(crate) fn build(
         .duplicate_cache_time(DUPLICATE_CACHE_TIME)
         .max_transmit_size(MAX_TRANSMIT_BYTES)
         .connection_handler_queue_len(QUEUED_MESSAGES)
-        .flood_publish(false)
         .mesh_n(4)
         .mesh_n_low(3)
         .mesh_n_high(6)
         .mesh_outbound_min(1)
-        // By default, each heartbeat sends IHAVE to a quarter of a topic's peers, about 20 in a
-        // 100-node network. Message loss is rare, so that much traffic is not justified.
-        .gossip_lazy(GOSSIP_LAZY)
-        .gossip_factor(GOSSIP_FACTOR)
         .idontwant_message_size_threshold(IDONTWANT_BYTES)
         .heartbeat_interval(config.timing.gossip_heartbeat)
         .heartbeat_initial_delay(Duration::from_millis(100))

@@ -140,7 +140,11 @@ impl BaseServices {
         }
         spawn(
             "block-topic",
-            crate::hub_sync::follow_role(control.clone(), roster.hubs().clone()),
+            crate::hub_sync::follow_role(
+                control.clone(),
+                roster.hubs().clone(),
+                service.handle.role().changes(),
+            ),
         );
         if let Err(error) = control.subscribe(lanes::TOPIC_EVIDENCE).await {
             tracing::warn!(%error, "cannot subscribe to evidence gossip; evidence from other nodes \

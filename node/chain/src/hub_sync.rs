@@ -1,6 +1,7 @@
 //! Block sync through hubs: an ordinary node long-polls one hub instead of receiving gossip. This
 //! is the I/O around [`HubPoller`].
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -16,6 +17,7 @@ use tokio::time::Interval;
 
 use super::observer::ObserverDriver;
 use super::requests::Requests;
+use super::role::ValidatorSide;
 use super::submission::OVERDUE_MS;
 use super::wire::{ANSWER_BYTES_MAX, BLOCKS_PER_ANSWER, SyncAnswer, SyncRequest};
 
@@ -204,13 +206,22 @@ async fn ask(control: Control, hub: Hub, request: SyncRequest) -> HubAnswer {
     (hub, answer)
 }
 
-/// Leaves the block topic while this node is ordinary, and rejoins it otherwise. The node must be
-/// subscribed at first.
-pub(crate) async fn follow_role(control: Control, hubs: Hubs) {
+/// Leaves the block topic while this node is ordinary, or a validator of a private mesh, and rejoins
+/// it otherwise. The node must be subscribed at first.
+pub(crate) async fn follow_role(
+    control: Control,
+    hubs: Hubs,
+    mut seat: watch::Receiver<Option<Arc<ValidatorSide>>>,
+) {
     let mut changes = hubs.changes();
     let mut is_subscribed = true;
     loop {
-        if hubs.is_ordinary() == is_subscribed {
+        let needs_gossip = if control.is_membership_closed() {
+            seat.borrow().is_none()
+        } else {
+            !hubs.is_ordinary()
+        };
+        if needs_gossip != is_subscribed {
             let topic = lanes::TOPIC_BLOCK;
             match if is_subscribed {
                 control.unsubscribe(topic)
@@ -223,7 +234,14 @@ pub(crate) async fn follow_role(control: Control, hubs: Hubs) {
                     shared_tick::sleep(SUBSCRIBE_RETRY).await;
                 }
             }
-        } else if changes.changed().await.is_err() {
+            continue;
+        }
+
+        let changed = tokio::select! {
+            changed = changes.changed() => changed,
+            changed = seat.changed() => changed,
+        };
+        if changed.is_err() {
             return;
         }
     }

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use mesh30k_chain_core::{StoredBlock, transaction_span};
 use mesh30k_consensus::finality::HaltReport;
+use mesh30k_ledger::block::Block;
 use mesh30k_ledger::codec::encode;
 use mesh30k_ledger::features::topology::TopologyChanges;
 use mesh30k_ledger::operation::Effect;
@@ -73,7 +74,7 @@ impl Replication {
         self.0.role.set_last_proposer(stored.block.header.proposer);
         self.follow_topology(changes);
         let header = stored.block.header;
-        if announce {
+        if announce && self.is_announcer(&stored.block) {
             self.announce(stored);
         }
         self.0.metrics.blocks_final.inc();
@@ -146,6 +147,16 @@ impl Replication {
                     .collect(),
             );
         }
+    }
+
+    /// Every validator announces a block, so that no single one can delay it. For an empty block of
+    /// a private mesh, the proposer is enough.
+    fn is_announcer(&self, block: &Block) -> bool {
+        let control = &self.0.control;
+        if !control.is_membership_closed() || !block.transactions.is_empty() {
+            return true;
+        }
+        self.0.reader.roster().peer_of(block.header.proposer) == Some(control.local_peer_id())
     }
 
     fn announce(&self, stored: &StoredBlock) {

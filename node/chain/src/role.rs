@@ -3,7 +3,6 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use arc_swap::ArcSwapOption;
 use mesh30k_chain_core::SharedCore;
 use mesh30k_consensus::raft::Group;
 use mesh30k_ledger::finality::Header;
@@ -11,6 +10,7 @@ use mesh30k_ledger::types::NodeId;
 use mesh30k_runtime::disk::DiskHandle;
 use mesh30k_runtime::raft::RaftRuntime;
 use parking_lot::Mutex;
+use tokio::sync::watch;
 
 use crate::missed_votes::MissedVoteTracker;
 
@@ -40,7 +40,7 @@ pub(crate) struct ConsensusRole(Arc<Inner>);
 
 struct Inner {
     disk: DiskHandle,
-    validator: ArcSwapOption<ValidatorSide>,
+    validator: watch::Sender<Option<Arc<ValidatorSide>>>,
     /// The proposer of the last final block, which is probably the current leader.
     proposer: AtomicU64,
 }
@@ -48,14 +48,18 @@ struct Inner {
 impl ConsensusRole {
     pub(crate) fn new(disk: DiskHandle) -> Self {
         Self(Arc::new(Inner {
-            validator: ArcSwapOption::empty(),
+            validator: watch::Sender::new(None),
             proposer: AtomicU64::new(0),
             disk,
         }))
     }
 
     pub(crate) fn validator(&self) -> Option<Arc<ValidatorSide>> {
-        self.0.validator.load_full()
+        self.0.validator.borrow().clone()
+    }
+
+    pub(crate) fn changes(&self) -> watch::Receiver<Option<Arc<ValidatorSide>>> {
+        self.0.validator.subscribe()
     }
 
     /// Sets this node's role for the new epoch. `None` means that it is not a validator.
@@ -63,7 +67,7 @@ impl ConsensusRole {
         if let Some(side) = &side {
             side.shared.core().set_read_only(self.0.disk.is_read_only());
         }
-        self.0.validator.store(side.map(Arc::new));
+        self.0.validator.send_replace(side.map(Arc::new));
     }
 
     /// Sets the validator core's read-only mode. Has no effect on an observer, which checks the

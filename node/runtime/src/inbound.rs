@@ -5,7 +5,7 @@
 
 use borsh::{BorshDeserialize, BorshSerialize};
 use mesh30k_ledger::codec::{self, CodecError};
-use mesh30k_p2p::{Inbound, Undecodable, ValidationResult};
+use mesh30k_p2p::{Control, Inbound, Undecodable, ValidationResult};
 
 /// Decodes a lane's request or notice, whose size the lane has limited. If that fails, the sender
 /// has its answer, and the result is `None`. See [`Inbound::decode`].
@@ -33,6 +33,15 @@ pub fn gossip_verdict(error: &CodecError) -> ValidationResult {
         ValidationResult::Ignore
     } else {
         ValidationResult::Reject
+    }
+}
+
+/// Keeps a private mesh from forwarding valid gossip, which its publisher has sent to every member.
+/// Use it only for a message that is repeated, or that a member fetches if it has missed it.
+pub fn forward_only_if_public(control: &Control, verdict: ValidationResult) -> ValidationResult {
+    match verdict {
+        ValidationResult::Accept if control.is_membership_closed() => ValidationResult::Ignore,
+        other => other,
     }
 }
 

@@ -341,3 +341,19 @@ async fn keepalives_hold_a_connection_and_silence_ends_it() {
     host.node.down(hung.id()).await;
     assert!(host.control.counters().node.silent_closed > 0);
 }
+
+#[tokio::test]
+async fn publisher_reaches_every_member_without_forwarding() {
+    // They exceed a gossipsub mesh, and validate nothing.
+    let mut members = futures::future::join_all((2..10).map(Member::new)).await;
+    let publisher = Member::new(1).await;
+    publisher.control.unsubscribe(TOPIC).unwrap();
+    for member in &members {
+        member.knows(&[], &[&publisher]);
+    }
+    publisher.knows(&members.iter().collect::<Vec<_>>(), &[]);
+
+    for member in &mut members {
+        publisher.gossips_to(member).await;
+    }
+}

@@ -8,6 +8,7 @@ use mesh30k_keys::host_keys::ActiveHostKey;
 use mesh30k_ledger::types::NodeId;
 use mesh30k_p2p::{AcceptError, Control, PeerId, Token, ValidationResult, peer_span};
 use mesh30k_runtime::fair_queue::FairQueue;
+use mesh30k_runtime::inbound::forward_only_if_public;
 use mesh30k_runtime::lanes;
 use mesh30k_runtime::raft::RaftRuntime;
 use mesh30k_runtime::roster::SharedRoster;
@@ -179,7 +180,9 @@ impl MeshService {
         let _span = peer_span(&from).entered();
         let verdict = match topic {
             lanes::TOPIC_FREEZE => self.handle.freezes().on_gossip(data),
-            lanes::TOPIC_SUMMARY => self.handle.sectors().on_gossip(data),
+            lanes::TOPIC_SUMMARY => {
+                forward_only_if_public(&self.control, self.handle.sectors().on_gossip(data))
+            }
             topic if topic.starts_with(lanes::TOPIC_SECTOR_PREFIX) => {
                 self.handle.sectors().on_gossip(data)
             }
