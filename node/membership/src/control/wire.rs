@@ -50,6 +50,9 @@ pub enum ControlNotice {
         /// The host's latest committed sequence number.
         newest: u64,
     },
+    /// A private mesh's replacement for [`SectorGossip::Delta`]. The connection authenticates the
+    /// coordinator, so the message needs neither its signature nor its votes.
+    Delta(SectorDelta),
 }
 
 /// A request on the "control" lane.

@@ -1,7 +1,8 @@
 //! Handling of gossip messages from coordinators.
 
-use mesh30k_ledger::types::{Scope, SectorId};
+use mesh30k_ledger::types::{NodeId, Scope, SectorId};
 use mesh30k_membership_core::health::SectorHealth;
+use mesh30k_membership_core::lead::SectorDelta;
 use mesh30k_membership_core::registry::RegistryError;
 use mesh30k_p2p::ValidationResult;
 use mesh30k_runtime::inbound::gossip_verdict;
@@ -68,10 +69,7 @@ impl SectorHandle {
                 relay_if(accepted)
             }
             SectorGossip::Delta { delta, .. } => {
-                // A healthy voter already gets this update directly from its Raft group.
-                if !self.fetcher().follows_own_voter(sector) {
-                    self.on_delta(delta);
-                }
+                self.on_delta(delta);
                 ValidationResult::Accept
             }
         }
@@ -107,8 +105,24 @@ impl SectorHandle {
             .on_sector_health(self.post().now(), sector, *health, compares_orders);
     }
 
-    fn on_delta(&self, delta: mesh30k_membership_core::lead::SectorDelta) {
+    /// Handles a delta that `from` has sent to this node alone. Only a private mesh allows that.
+    pub(crate) fn on_direct_delta(&self, from: NodeId, delta: SectorDelta) {
+        let _span = sector_span(delta.sector).entered();
+        let is_voter = members::voters(&self.post().roster().load(), delta.sector).contains(&from);
+        if is_voter && self.post().control().is_membership_closed() {
+            self.on_delta(delta);
+        } else {
+            tracing::debug!(%from, "ignored sector update: the sender is not a voter of a private mesh");
+        }
+    }
+
+    fn on_delta(&self, delta: SectorDelta) {
         let sector = delta.sector;
+        // A healthy voter already gets this update directly from its Raft group.
+        if self.fetcher().follows_own_voter(sector) {
+            return;
+        }
+
         let host_key = |host| self.post().host_key(host);
         let trust = Trust::Checked {
             context: self.post().context(),

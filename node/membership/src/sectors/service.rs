@@ -332,7 +332,7 @@ impl SectorService {
             .registry()
             .kept()
             .into_iter()
-            .filter(|sector| !self.voting.contains_key(sector))
+            .filter(|sector| !self.handle.fetcher().follows_own_voter(*sector))
         {
             let refreshed = self.handle.registry().refreshed(sector);
             let generation = members::group_of(&roster, sector).generation;
@@ -347,7 +347,9 @@ impl SectorService {
                 .handle
                 .registry()
                 .is_public_replica(sector, Replica::is_stuck);
+            // A voter gets here only if its Raft group has stopped updating the replica.
             if is_leaderless
+                || self.voting.contains_key(&sector)
                 || is_stuck
                 || refreshed.is_none_or(|at| now.since_us(at) > SILENT_AFTER_US)
             {

@@ -98,6 +98,9 @@ pub(super) async fn start(
         .sectors
         .get(&sector)
         .is_some_and(|record| record.replaced == 0);
+    if sectors.post().control().is_membership_closed() {
+        voter_state.lock().coordinator.defer_routine_heartbeats();
+    }
     let app = SectorApp::new(sector, generation, voter_state.clone());
     let group = groups
         .start(config, electorate(sectors.post(), sector), Box::new(app))
@@ -545,6 +548,11 @@ impl Voter {
     fn act(&self, action: CoordinatorAction, claim: &CoordinatorClaim) {
         match action {
             CoordinatorAction::Propose(entry) => self.propose(&entry),
+            CoordinatorAction::GossipDelta(delta)
+                if self.sectors.post().control().is_membership_closed() =>
+            {
+                self.send_to_members(&delta);
+            }
             // Skip gossip if all nodes are voters, because they get updates from the Raft group.
             CoordinatorAction::GossipDelta(_)
                 if !members::has_followers(&self.sectors.post().roster().load(), self.sector) => {}
@@ -580,6 +588,18 @@ impl Voter {
                     newest,
                 };
                 self.sectors.post().notify(host, notice);
+            }
+        }
+    }
+
+    /// Sends a delta to the connected members that replicate the sector but are not its voters.
+    fn send_to_members(&self, delta: &SectorDelta) {
+        let post = self.sectors.post();
+        let roster = post.roster().load();
+        let voters = members::voters(&roster, self.sector);
+        for &node in roster.nodes.keys().filter(|node| !voters.contains(node)) {
+            if post.reaches(node) && roster.sectors_replicated_by(node).contains(&self.sector) {
+                post.notify(node, ControlNotice::Delta(delta.clone()));
             }
         }
     }

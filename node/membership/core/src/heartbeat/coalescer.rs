@@ -4,7 +4,8 @@ use mesh30k_ledger::types::NodeId;
 use mesh30k_types::time::MeshTimeUs;
 
 use super::pending::Pending;
-use super::{SignedHostBatch, VerifiedBatch};
+use super::sender::is_news;
+use super::{BatchKind, BatchStore, HostBatch, SUSPECT_AFTER_US, SignedHostBatch, VerifiedBatch};
 
 /// Minimum interval between Raft log entries that carry heartbeats (at most four per second).
 pub const ENTRY_GAP_US: i64 = 250_000;
@@ -46,6 +47,13 @@ impl Coalescer {
         (self.pending.len() > 0).then(|| self.next_entry.unwrap_or(MeshTimeUs(i64::MIN)))
     }
 
+    /// Returns whether the queued batches only confirm what is `committed`.
+    pub fn is_routine(&self, committed: &BatchStore) -> bool {
+        self.pending
+            .iter()
+            .all(|signed| is_routine(&signed.batch, committed))
+    }
+
     /// Records that batch `sequence` of `host` was committed, and drops the host's queued batch
     /// unless it is newer.
     pub fn on_committed(&mut self, host: NodeId, sequence: u64) {
@@ -67,4 +75,21 @@ impl Coalescer {
     pub fn is_empty(&self) -> bool {
         self.pending.len() == 0
     }
+}
+
+fn is_routine(batch: &HostBatch, committed: &BatchStore) -> bool {
+    let Some(SignedHostBatch { batch: last, .. }) = committed.newest(batch.host) else {
+        return false;
+    };
+    let gap_us = batch.sent.wall.since_us(last.sent.wall);
+    let was_away = last.kind == BatchKind::Leave || !(0..SUSPECT_AFTER_US).contains(&gap_us);
+    if was_away || batch.kind == BatchKind::Leave {
+        return false;
+    }
+
+    batch.reports.iter().all(|new| {
+        committed
+            .report(batch.host, new.agent)
+            .is_some_and(|(old, ..)| !is_news(old, new))
+    })
 }

@@ -77,6 +77,10 @@ impl Pending {
         }
     }
 
+    pub(crate) fn iter(&self) -> impl Iterator<Item = &SignedHostBatch> {
+        self.newest.values().map(|(_, batch)| batch)
+    }
+
     pub(crate) fn clear(&mut self) {
         self.newest.clear();
         self.queue.clear();

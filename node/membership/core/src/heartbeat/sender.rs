@@ -250,22 +250,22 @@ fn is_jump(old: &AgentReport, new: &AgentReport) -> bool {
         || change_ppm(new.impedance.z_us(), old.impedance.z_us()) >= JUMP_PPM
 }
 
+/// Returns whether the reports differ in more than a gradual change of measurements.
+pub(super) fn is_news(old: &AgentReport, new: &AgentReport) -> bool {
+    is_jump(old, new) || has_new_facts(old, new)
+}
+
+fn has_new_facts(old: &AgentReport, new: &AgentReport) -> bool {
+    old.state != new.state
+        || old.context != new.context
+        || old.energy != new.energy
+        || old.price_uftns != new.price_uftns
+        || old.name != new.name
+}
+
 fn is_change(old: &AgentReport, new: &AgentReport) -> bool {
     let a = &old.impedance;
     let b = &new.impedance;
-    let facts = (
-        old.state,
-        old.context,
-        old.energy,
-        old.price_uftns,
-        old.name,
-    ) != (
-        new.state,
-        new.context,
-        new.energy,
-        new.price_uftns,
-        new.name,
-    );
     let delays = [
         (a.z_us(), b.z_us()),
         (a.one_way_p50_us, b.one_way_p50_us),
@@ -278,7 +278,7 @@ fn is_change(old: &AgentReport, new: &AgentReport) -> bool {
         old.reliability_ppm.zip(new.reliability_ppm),
         Some((old.drift_ppm, new.drift_ppm)),
     ];
-    facts
+    has_new_facts(old, new)
         || delays
             .into_iter()
             .any(|(old, new)| change_ppm(new, old) >= NOISE_PPM)

@@ -7,7 +7,7 @@ use mesh30k_ledger::types::{ClusterId, NodeId, SectorId};
 use mesh30k_types::time::MeshTimeUs;
 use mesh30k_types::wire::Hlc;
 
-use super::{LeaseManager, SectorDelta, SectorEffect, SectorEntry, SectorState};
+use super::{LEASE_RENEW_US, LeaseManager, SectorDelta, SectorEffect, SectorEntry, SectorState};
 use crate::conflict::ConflictCounts;
 use crate::fencing::FencingToken;
 use crate::heartbeat::{Coalescer, VerifiedBatch};
@@ -39,13 +39,15 @@ pub const ALIVE_EVERY_US: i64 = 20_000_000;
 pub const DELTA_EVERY_US: i64 = 100_000;
 /// Minimum interval between requests to the same host for a full batch (5 s).
 pub const ASK_FULL_GAP_US: i64 = 5_000_000;
+/// Routine heartbeats wait for the next lease renewal only until this long after the last one.
+const RENEWAL_OVERDUE_US: i64 = LEASE_RENEW_US + 500_000;
 
 /// An action for the coordinator to perform.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum CoordinatorAction {
     /// Propose this entry to the sector's Raft group.
     Propose(SectorEntry),
-    /// Publish this delta on the sector's topic.
+    /// Send this delta to the sector's other nodes.
     GossipDelta(SectorDelta),
     /// Sign this summary and publish it on the summary topic.
     GossipSummary(SectorSummary),
@@ -64,6 +66,8 @@ pub struct SectorCoordinator {
     sector: SectorId,
     term: Option<u64>,
     coalescer: Coalescer,
+    /// The time until which routine heartbeats wait for a lease renewal. `None` if they never wait.
+    deferred_until: Option<MeshTimeUs>,
     lease_manager: LeaseManager,
     published: FencingToken,
     published_conflicts: ConflictCounts,
@@ -89,6 +93,7 @@ impl SectorCoordinator {
             sector,
             term: None,
             coalescer: Coalescer::new(),
+            deferred_until: None,
             lease_manager: LeaseManager::new(),
             published: FencingToken::NONE,
             published_conflicts: ConflictCounts::default(),
@@ -103,6 +108,12 @@ impl SectorCoordinator {
             ask_full: BTreeMap::new(),
             asked_full: BTreeMap::new(),
         }
+    }
+
+    /// Lets heartbeats without news wait for the next lease renewal. In a small sector, each would
+    /// otherwise cost a log entry and a delta of its own.
+    pub const fn defer_routine_heartbeats(&mut self) {
+        self.deferred_until = Some(MeshTimeUs(i64::MIN));
     }
 
     /// Sets the candidates for cluster lead. See [`LeaseManager::set_members`].
@@ -226,14 +237,7 @@ impl SectorCoordinator {
             return Vec::new();
         }
         let mut actions = Vec::new();
-        let grants = self.lease_manager.decide(state.leases(), now);
-        if !grants.is_empty() {
-            actions.push(CoordinatorAction::Propose(SectorEntry::Leases(grants)));
-        }
-        let batches = self.coalescer.poll(now);
-        actions.extend(
-            batches.map(|batches| CoordinatorAction::Propose(SectorEntry::HostBatches(batches))),
-        );
+        actions.extend(self.next_entry(state, now).map(CoordinatorAction::Propose));
         if state.applied() > self.published && self.next_update <= now {
             let news = SectorDelta::of(state, self.published);
             self.published = news.to;
@@ -272,7 +276,7 @@ impl SectorCoordinator {
         let ask = (!self.ask_full.is_empty()).then_some(now);
         let others = [
             self.lease_manager.next_wakeup(state.leases(), now),
-            self.coalescer.next_wakeup(),
+            self.batches_due(state, now),
             news,
             ask,
         ];
@@ -281,6 +285,35 @@ impl SectorCoordinator {
             .flatten()
             .chain([self.next_summary])
             .min()
+    }
+
+    fn next_entry(&mut self, state: &SectorState, now: MeshTimeUs) -> Option<SectorEntry> {
+        let grants = self.lease_manager.decide(state.leases(), now);
+        if grants.is_empty() {
+            if self.batches_due(state, now)? > now {
+                return None;
+            }
+            return self.coalescer.poll(now).map(SectorEntry::HostBatches);
+        }
+
+        if let Some(until) = &mut self.deferred_until {
+            *until = now.plus_us(RENEWAL_OVERDUE_US);
+        }
+        Some(match self.coalescer.poll(now) {
+            Some(batches) => SectorEntry::LeasesAndBatches(grants, batches),
+            None => SectorEntry::Leases(grants),
+        })
+    }
+
+    /// Returns the time at which the queued heartbeats get an entry of their own.
+    fn batches_due(&self, state: &SectorState, now: MeshTimeUs) -> Option<MeshTimeUs> {
+        let earliest = self.coalescer.next_wakeup()?;
+        match self.deferred_until {
+            // Mesh time has gone back.
+            Some(until) if until > now.plus_us(2 * RENEWAL_OVERDUE_US) => Some(earliest),
+            Some(until) if self.coalescer.is_routine(state.batches()) => Some(earliest.max(until)),
+            _ => Some(earliest),
+        }
     }
 
     /// Makes the summary due if the sector has a new name or capability, because searches skip the

@@ -24,6 +24,8 @@ pub enum SectorEntry {
     Resolutions(Vec<(u64, Resolution)>),
     /// A part of the history of an earlier generation's conflict log.
     Inherited(Vec<Case>),
+    /// [`Self::Leases`] and then [`Self::HostBatches`], for the cost of one entry.
+    LeasesAndBatches(Vec<LeaseGrant>, Vec<SignedHostBatch>),
 }
 
 /// A change made by applying an entry, or the reason why part of the entry had no effect.

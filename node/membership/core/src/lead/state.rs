@@ -88,17 +88,12 @@ impl SectorState {
         }
         self.applied = position;
         match SectorEntry::decode(entry) {
-            Ok(SectorEntry::HostBatches(batches)) => batches
-                .into_iter()
-                .map(|signed| self.apply_batch(position, signed))
-                .collect(),
-            Ok(SectorEntry::Leases(grants)) => {
-                self.seals
-                    .on_grants(&grants, &self.batches, &self.conflicts);
-                grants
-                    .into_iter()
-                    .map(|grant| self.apply_grant(position, grant))
-                    .collect()
+            Ok(SectorEntry::HostBatches(batches)) => self.apply_batches(position, batches),
+            Ok(SectorEntry::Leases(grants)) => self.apply_grants(position, grants),
+            Ok(SectorEntry::LeasesAndBatches(grants, batches)) => {
+                let mut effects = self.apply_grants(position, grants);
+                effects.extend(self.apply_batches(position, batches));
+                effects
             }
             Ok(SectorEntry::Conflicts(conflicts)) => {
                 self.conflicts.append(position, conflicts);
@@ -119,6 +114,30 @@ impl SectorState {
     /// Advances past a position that holds a Raft-internal entry.
     pub fn skip(&mut self, position: FencingToken) {
         self.applied = self.applied.max(position);
+    }
+
+    fn apply_grants(
+        &mut self,
+        position: FencingToken,
+        grants: Vec<LeaseGrant>,
+    ) -> Vec<SectorEffect> {
+        self.seals
+            .on_grants(&grants, &self.batches, &self.conflicts);
+        grants
+            .into_iter()
+            .map(|grant| self.apply_grant(position, grant))
+            .collect()
+    }
+
+    fn apply_batches(
+        &mut self,
+        position: FencingToken,
+        batches: Vec<SignedHostBatch>,
+    ) -> Vec<SectorEffect> {
+        batches
+            .into_iter()
+            .map(|signed| self.apply_batch(position, signed))
+            .collect()
     }
 
     fn apply_grant(&mut self, position: FencingToken, grant: LeaseGrant) -> SectorEffect {

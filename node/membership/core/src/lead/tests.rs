@@ -397,6 +397,52 @@ fn reader_follows_coordinator_deltas() {
     assert_eq!(coordinator.next_wakeup(&state, now), None);
 }
 
+/// Returns the seconds at which a coordinator proposes heartbeats. Its only host sends one every
+/// second, with the kind and the latency of `heartbeat(second)`.
+fn entry_seconds(heartbeat: impl Fn(u32) -> (BatchKind, u64)) -> Vec<u32> {
+    let mut state = SectorState::new(SectorId(0));
+    let registry = Registry::new(SectorId(0));
+    let mut coordinator = SectorCoordinator::new(SectorId(0));
+    let clusters = BTreeMap::from([(CLUSTER, BTreeMap::from([(NodeId(1), 1)]))]);
+    coordinator.defer_routine_heartbeats();
+    coordinator.set_members(clusters, BTreeSet::new(), T0);
+    coordinator.on_elected(1, &state, T0);
+
+    let mut seconds = Vec::new();
+    for second in 0..10 {
+        let now = T0.plus_us(i64::from(second) * 1_000_000);
+        let sequence = u64::from(second) + 1;
+        let (kind, z_us) = heartbeat(second);
+        let reports = Vec::from_iter((kind == BatchKind::Full).then(|| report(1, z_us)));
+        let signed = batch(1, sequence, kind, now, reports).sign(&context(), &key(1));
+        coordinator.on_batch(VerifiedBatch::trusted(signed).unwrap(), now);
+
+        for action in coordinator.poll(now, Hlc::default(), &state, registry.view()) {
+            if let CoordinatorAction::Propose(entry) = action {
+                state.apply(FencingToken::new(1, sequence), &entry.encode());
+                assert_eq!(state.batches().newest_sequence(NodeId(1)), sequence);
+                seconds.push(second);
+            }
+        }
+    }
+    seconds
+}
+
+#[test]
+fn only_routine_heartbeats_wait_for_the_lease_renewal() {
+    let drifting = entry_seconds(|second| (BatchKind::Full, 1_000 + u64::from(second)));
+    assert_eq!(drifting, [0, 3, 6, 9]);
+
+    let jumping = entry_seconds(|second| (BatchKind::Full, if second < 4 { 1_000 } else { 5_000 }));
+    assert_eq!(jumping, [0, 3, 4, 6, 9]);
+
+    let restarting = entry_seconds(|second| match second {
+        4 => (BatchKind::Leave, 0),
+        _ => (BatchKind::Full, 1_000),
+    });
+    assert_eq!(restarting, [0, 3, 4, 5, 6, 9]);
+}
+
 /// Returns the seconds at which a coordinator of one of 100 sectors publishes summaries, if its
 /// agent has `name(second)`.
 fn summary_seconds(name: impl Fn(u32) -> Option<u32>) -> Vec<u32> {

@@ -324,6 +324,7 @@ impl Dispatcher {
             ControlNotice::Cleared { cluster, host } => {
                 self.on_suspicion(from, cluster, host, true)
             }
+            ControlNotice::Delta(delta) => self.sectors.on_direct_delta(from, delta),
             ControlNotice::AskFull { sector, newest } => {
                 let leads = self
                     .sectors
