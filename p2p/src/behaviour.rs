@@ -45,9 +45,6 @@ const CONNECTION_EVENTS: usize = 32;
 /// Stands for "no timeout" in a private mesh, where [`crate::deadlines`] and [`crate::keepalive`]
 /// end connections.
 const NEVER: Duration = Duration::from_secs(365 * 86_400);
-/// Interval between mDNS queries. A node also sends a query whenever it gets a new address.
-const LAN_QUERY_EVERY: Duration = Duration::from_secs(15);
-const LAN_RECORD_LIFETIME: Duration = Duration::from_secs(60);
 
 /// All libp2p protocols of a node. Behaviours that can deny a connection are listed first, so later
 /// ones never see a denied connection.
@@ -130,10 +127,10 @@ fn lan_discovery(config: &Config, enable_ipv6: bool) -> Option<mdns::tokio::Beha
     if !(config.is_membership_closed && config.discovers_lan && has_family) {
         return None;
     }
+    // A node queries whenever it gets a new address, so the default of five minutes is enough.
     let settings = mdns::Config {
-        ttl: LAN_RECORD_LIFETIME,
-        query_interval: LAN_QUERY_EVERY,
         enable_ipv6,
+        ..mdns::Config::default()
     };
     let started = mdns::tokio::Behaviour::new(settings, config.keypair.public().to_peer_id());
     started

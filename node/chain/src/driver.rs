@@ -9,6 +9,7 @@ use mesh30k_chain_core::{
     run_watchdog,
 };
 use mesh30k_consensus::finality::VoteAnswer;
+use mesh30k_consensus::finality::proposer::IDLE_BLOCK_MS;
 use mesh30k_consensus::raft::Group;
 use mesh30k_ledger::codec::{decode, encode};
 use mesh30k_ledger::finality::Certificate;
@@ -30,6 +31,8 @@ pub(super) const BLOCKS_TIMEOUT: Duration = Duration::from_secs(5);
 const STALL_WARNING_INTERVAL: Duration = Duration::from_secs(60);
 /// Time after which a sign log that the disk has failed is opened again, in ms.
 const SIGN_LOG_RETRY_MS: u64 = 15_000;
+/// Age of the last block at which the next one should have arrived, even on an idle chain.
+const IDLE_BLOCK_OVERDUE_MS: u64 = IDLE_BLOCK_MS + 1_000;
 /// Maximum time between loop iterations.
 const TICK: Duration = Duration::from_millis(250);
 /// Maximum number of queued notices that one loop iteration reads.
@@ -101,6 +104,7 @@ impl ValidatorDriver {
             let wanted = catch_up.due(now(), tip);
             if let Some(wanted) = wanted
                 && !self.ledger.disk().is_read_only()
+                && !self.awaits_idle_block()
             {
                 self.ask_for_blocks(wanted);
             }
@@ -120,6 +124,17 @@ impl ValidatorDriver {
             let at = now();
             self.shared.core().push(|tracker| tracker.tick(at));
         }
+    }
+
+    /// Returns whether nothing suggests a missing block: there is a leader and no work, and the next
+    /// empty block is not overdue.
+    fn awaits_idle_block(&self) -> bool {
+        let reader = self.ledger.reader();
+        let (executed, _) = self.shared.core().tracker.executed_tip();
+        self.group.leader().is_some()
+            && executed == reader.tip().height
+            && self.ledger.transactions().pool().is_empty()
+            && reader.block_age_ms() < IDLE_BLOCK_OVERDUE_MS
     }
 
     /// A disk can fill up between two checks of its free space, and those checks do not see a

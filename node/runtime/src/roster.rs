@@ -54,7 +54,7 @@ pub struct Roster {
     pub sectors: BTreeMap<SectorId, SectorRecord>,
     pub clusters: Table<ClusterId, ClusterRecord>,
     by_peer: Table<PeerId, NodeId>,
-    kind: NetworkKind,
+    pub kind: NetworkKind,
     /// A missing node with a lower id than this has been removed.
     next_node: NodeId,
 }
@@ -173,6 +173,13 @@ impl Roster {
     pub fn is_connectable(&self, node: NodeId) -> bool {
         self.is_reachable(node)
             || (self.kind.is_membership_closed() && self.nodes.contains_key(&node))
+    }
+
+    /// Returns the interval for a routine request to every member of a private mesh. It grows with
+    /// the mesh, from 15 s for three members to two minutes, so that the traffic does not.
+    pub fn survey_interval_ms(&self) -> u64 {
+        const PER_MEMBER_MS: u64 = 15_000;
+        PER_MEMBER_MS * (self.nodes.len() as u64).saturating_sub(2).clamp(1, 8)
     }
 
     /// Returns the agents that `node` hosts.

@@ -50,9 +50,10 @@ impl Subscriptions {
     /// Returns the subscribed sectors.
     pub(super) fn refresh(&mut self, context: &mut Context, now: &Now) -> BTreeSet<SectorId> {
         let topology = &context.topology;
+        let is_on_demand = context.is_ordinary() || topology.roster().kind.is_membership_closed();
         let sectors: BTreeSet<SectorId> = if now.wall_us < self.all_until_us {
             topology.roster().sectors.keys().copied().collect()
-        } else if context.is_ordinary() && context.shared.warm().was_formed {
+        } else if is_on_demand && context.shared.warm().was_formed {
             BTreeSet::new()
         } else {
             topology.kept().clone()

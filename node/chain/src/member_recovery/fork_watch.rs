@@ -19,8 +19,6 @@ use crate::branch_store::Undecided;
 use crate::handle::LedgerHandle;
 use crate::snapshot_trust::{KnownMember, known_members, unconfirmed_operators};
 
-/// Interval of the comparison while blocks arrive, which they do on both sides of a fork.
-const HEALTHY_INTERVAL_MS: u64 = 15_000;
 /// Interval of the comparison while no blocks arrive, or while a member is on another branch or
 /// lacks the member list.
 const TROUBLED_INTERVAL_MS: u64 = 3_000;
@@ -88,7 +86,8 @@ impl ForkWatch {
         let interval_ms = if is_troubled {
             TROUBLED_INTERVAL_MS
         } else {
-            HEALTHY_INTERVAL_MS
+            // Blocks arrive on both sides of a fork.
+            ledger.reader().roster().survey_interval_ms()
         };
         if has_arrival
             || has_new_list

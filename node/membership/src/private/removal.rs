@@ -22,8 +22,6 @@ const CHECK_TIMEOUT: Duration = Duration::from_secs(3);
 /// The members are asked when no block has arrived for this long. An idle ledger makes a block
 /// every 5 s.
 const SILENCE_MS: u64 = 6_000;
-/// The members are also asked at this interval, because both sides of a fork make blocks.
-const ASK_EVERY_MS: u64 = 15_000;
 
 /// What this node knows about its own removal. Clones share the same state.
 #[derive(Clone, Debug, Default)]
@@ -107,7 +105,12 @@ impl RemovalWatch {
                 .load()
                 .values()
                 .all(|standing| *standing == Standing::CanVote);
-            let interval_ms = if is_settled { ASK_EVERY_MS } else { SILENCE_MS };
+            let interval_ms = if is_settled {
+                // Blocks arrive on both sides of a fork.
+                ledger.reader().roster().survey_interval_ms()
+            } else {
+                SILENCE_MS
+            };
             if now.since_ms(heard_at) >= SILENCE_MS
                 || asked_at.is_none_or(|at| now.since_ms(at) >= interval_ms)
             {

@@ -23,8 +23,6 @@ use super::server::can_vote;
 use super::wire::{Request, Response};
 
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
-/// Interval at which a validator asks the members of a settled mesh whether they can vote.
-const PROBE_EVERY_MS: u64 = 15_000;
 const PROBE_TIMEOUT: Duration = Duration::from_secs(2);
 /// Keeps repeated requests for approval within the rate limit that they share with the probes.
 const APPROVAL_RETRY: Duration = Duration::from_secs(2);
@@ -110,7 +108,8 @@ impl Seating<'_> {
         }
         if plan.is_none()
             && self.unfit.is_empty()
-            && clock::monotonic().since_ms(self.probed_at) < PROBE_EVERY_MS
+            && clock::monotonic().since_ms(self.probed_at)
+                < self.ledger.reader().roster().survey_interval_ms()
         {
             return Ok(());
         }

@@ -28,7 +28,7 @@ struct State {
     shown: SliSet,
     /// The most recently collected daily counts of this node's own sectors.
     daily: DailyCounts,
-    /// Whether the cached SLIs have been read since they were last collected.
+    /// Whether a person has seen the cached SLIs since they were last collected.
     is_watched: bool,
 }
 
@@ -69,12 +69,15 @@ impl SliStore {
 
     /// Returns the most recently collected SLIs for this node's own sectors.
     pub fn shown(&self) -> SliSet {
-        let mut state = self.lock();
-        state.is_watched = true;
-        state.shown.clone()
+        self.lock().shown.clone()
     }
 
-    /// Returns one row of [`Self::shown`], without causing more frequent collection.
+    /// Makes the next collection come within seconds, because a person is looking at the SLIs.
+    pub fn watch(&self) {
+        self.lock().is_watched = true;
+    }
+
+    /// Returns one row of [`Self::shown`].
     pub fn last_row(&self, sli: Sli) -> Option<SliRow> {
         self.lock()
             .shown

@@ -94,6 +94,10 @@ impl Composer {
     pub(super) fn state(&mut self, state: &ApiState) -> LiveState {
         let status = status::current_status(state);
         let member = state.member().ok();
+        if let Some(member) = member {
+            member.mesh.sectors().slis().store().watch();
+        }
+
         // After a read error, the last account stays and the next update tries again.
         if self.read_at != Some(status.final_height)
             && let Ok(account) = own_account(state)
