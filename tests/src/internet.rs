@@ -277,6 +277,16 @@ impl Machine {
             .unwrap()
     }
 
+    /// Returns the size of all IP packets that the machine's link has sent and received.
+    pub fn ip_bytes(&self) -> u64 {
+        const ETHERNET_HEADER_BYTES: u64 = 14;
+        let counts = self
+            .edge
+            .sh("cd /sys/class/net/uplink/statistics; cat [rt]x_bytes [rt]x_packets");
+        let counts: Vec<u64> = counts.lines().map(|line| line.parse().unwrap()).collect();
+        counts[0] + counts[1] - ETHERNET_HEADER_BYTES * (counts[2] + counts[3])
+    }
+
     /// Replaces all addresses of a machine on a LAN by one in `2001:db8:network::/64`.
     pub fn use_only_ipv6(&self, network: u8) {
         self.edge.sh(&format!(

@@ -1,6 +1,7 @@
 //! Meshes over emulated wide-area links, with real TCP and the commands that a user types.
 
 mod hour;
+mod idle;
 mod observer;
 mod timing;
 
