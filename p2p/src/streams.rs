@@ -10,6 +10,7 @@ use std::io;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll};
+use std::time::Duration;
 
 use futures::{AsyncRead, AsyncWrite, StreamExt as _};
 use libp2p::core::Endpoint;
@@ -162,6 +163,15 @@ impl Streams {
     /// Returns the peers that have had a stream on a relayed connection since the previous call.
     pub(crate) fn take_circuit_users(&self) -> HashSet<PeerId> {
         self.on_circuits.take()
+    }
+
+    /// Returns the longest time for which [`Self::open_lane`] waits for a bulk connection.
+    pub(crate) fn bulk_wait(&self, lane: Lane) -> Duration {
+        if lane.is_bulk() {
+            self.bulk.timing.handshake
+        } else {
+            Duration::ZERO
+        }
     }
 
     /// Like [`Self::open`], but a bulk lane gets a bulk connection if possible.

@@ -7,7 +7,7 @@
 //! |---|---|
 //! | `store` | plain files under a quota, with [`Lease`]s, LRU eviction and damage detection |
 //! | `ticket` | the signed capability that lets one node read another node's blobs |
-//! | `transfer` | verified, resumable downloads from several holders, with delay-based congestion control |
+//! | `transfer` | verified, resumable downloads from several holders |
 //! | `replication` | pins, replicas on other nodes, and the records that locate public blobs |
 //! | `server` | answers other nodes' requests |
 //!

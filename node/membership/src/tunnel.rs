@@ -34,8 +34,9 @@ use tokio_util::sync::CancellationToken;
 /// A healthy peer loses some streams when many arrive at once.
 const OPEN_ATTEMPTS: u32 = 8;
 const OPEN_RETRY: Backoff = Backoff::from_millis(5, 100);
-/// Time limit for setting up a tunnel. An open tunnel may be idle for any time.
-pub const SETUP_TIMEOUT: Duration = Duration::from_secs(10);
+/// Time limit for setting up a tunnel, which may first wait for a bulk connection. An open tunnel
+/// may be idle for any time.
+pub const SETUP_TIMEOUT: Duration = Duration::from_secs(20);
 /// Interval between two checks that a tunnel is still allowed.
 const CHECK_INTERVAL: Duration = Duration::from_millis(500);
 /// The buffer of each direction of a spliced tunnel.

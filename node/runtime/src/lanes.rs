@@ -28,9 +28,11 @@ pub const CONFLICT: Lane = Lane::new("conflict")
     .only_from(PeerClass::Member);
 /// Encrypted agent checkpoints: up to 1 MiB of state, plus a log.
 pub const CHECKPOINT: Lane = Lane::new("checkpoint")
+    .bulk()
     .with_max_body_bytes(2 << 20)
     .only_from(PeerClass::Member);
 /// Blob transfer and replication. A response carries up to 512 KiB of content and its Merkle proof.
+/// Downloads send their reads as [`Lane::bulk`].
 pub const BLOB: Lane = Lane::new("blob")
     .with_max_body_bytes(528 << 10)
     .with_max_request_bytes(64 << 10)
@@ -43,21 +45,24 @@ pub const HEAL: Lane = Lane::new("heal")
 /// Task dispatch and receipts.
 pub const TASK: Lane = Lane::TASK.only_from(PeerClass::Member);
 /// Calls to language models, their streamed answers and their bills. A request carries up to 2 MiB
-/// of input.
+/// of input. A large one is sent as [`Lane::bulk`].
 pub const MODEL: Lane = Lane::new("model")
     .with_max_body_bytes((2 << 20) + 1_024)
     .only_from(PeerClass::Member);
 /// Tunnels for llama.cpp's RPC protocol, in a private mesh. Only their setup has a size limit.
 pub const RPC: Lane = Lane::new("rpc")
+    .bulk()
     .with_max_body_bytes(1 << 10)
     .only_from(PeerClass::Member);
 /// Tunnels that each carry one request of `run --via` to a member's task API.
 pub const VIA: Lane = Lane::new("via")
+    .bulk()
     .with_max_body_bytes(8 << 10)
     .only_from(PeerClass::Member);
 /// Tunnels into and out of the sandboxes of native jobs. The setup carries the command line of a
 /// shell.
 pub const JOB: Lane = Lane::new("job")
+    .bulk()
     .with_max_body_bytes(32 << 10)
     .only_from(PeerClass::Member);
 /// Dial-back requests that test a node's reachability.

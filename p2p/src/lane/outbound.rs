@@ -180,7 +180,8 @@ impl Worker {
             .map_err(|_| unreachable.clone())??;
         // A healthy peer loses a new stream if another one arrives at the same moment, or if it
         // closes a duplicate connection. Nothing has been sent yet, so trying again is safe.
-        let opened = timeout(OPEN_TIMEOUT, async {
+        let time_limit = OPEN_TIMEOUT + self.hub.streams.bulk_wait(self.lane);
+        let opened = timeout(time_limit, async {
             for _ in 0..OPEN_ATTEMPTS {
                 if let Some(link) = self.try_open().await? {
                     self.retry.reset();

@@ -92,7 +92,7 @@ impl Blobs {
             ..
         } = parts;
         let inbox = control
-            .accept(lanes::BLOB)
+            .accept(lanes::BLOB.bulk())
             .map_err(|error| BlobError::Io(error.to_string()))?;
         let capacity = Capacity {
             quota_bytes: parts.quota_bytes,

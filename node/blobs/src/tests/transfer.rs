@@ -161,7 +161,7 @@ async fn download_resumes_after_a_restart_and_replaces_damaged_ranges() {
     assert_eq!(on_disk(&host.fetch(&owner, blob).await.unwrap()), blob);
     assert!(
         owner.metrics.sent_bytes.get() < blob.size,
-        "at most one window of 4 MiB and the last MiB were missing"
+        "only the reads in flight and the last MiB were missing"
     );
 }
 

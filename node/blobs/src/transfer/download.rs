@@ -1,6 +1,6 @@
 //! Runs one download: sends the requests that the plan selects, and writes the verified responses.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
@@ -14,11 +14,11 @@ use mesh30k_runtime::clock;
 
 use super::Transfer;
 use super::ask_error::AskError;
-use super::link::{Grant, Link};
+use super::in_flight::Grant;
 use super::plan::{Outcome, POLL_MS, Plan};
 use crate::error::BlobError;
 use crate::store::{Lease, Partial, Verified};
-use crate::wire::{Claim, Request, Response};
+use crate::wire::{Claim, READ_BYTES_MAX, Request, Response};
 
 const LOCATE_RETRY: Duration = Duration::from_millis(100);
 
@@ -73,7 +73,6 @@ impl Download<'_> {
 
     async fn follow(self, plan: &mut Plan) -> Result<(), BlobError> {
         let mut events: FuturesUnordered<BoxFuture<'_, Event>> = FuturesUnordered::new();
-        let mut links = BTreeMap::<NodeId, Arc<Link>>::new();
         let mut waiting = BTreeSet::new();
         if plan.start_locating() {
             events.push(self.locate().map(Event::Located).boxed());
@@ -95,16 +94,8 @@ impl Download<'_> {
                 .into_iter()
                 .filter(|node| waiting.insert(*node))
             {
-                let link = Arc::clone(
-                    links
-                        .entry(node)
-                        .or_insert_with(|| self.transfer.link(node)),
-                );
-                events.push(
-                    link.acquire(self.claim.blob.size)
-                        .map(move |grant| Event::Granted(node, grant))
-                        .boxed(),
-                );
+                let room = self.transfer.in_flight.acquire(node, self.claim.blob.size);
+                events.push(room.map(move |grant| Event::Granted(node, grant)).boxed());
             }
             let event = tokio::select! {
                 Some(event) = events.next() => event,
@@ -118,7 +109,7 @@ impl Download<'_> {
                 }
                 Event::Granted(node, grant) => {
                     waiting.remove(&node);
-                    if let Some(range) = plan.request(now_ms, node, grant.bytes) {
+                    if let Some(range) = plan.request(now_ms, node, READ_BYTES_MAX) {
                         let read = self.read(node, range.clone(), grant);
                         events.push(
                             read.map(move |outcome| Event::Answered(node, range, outcome))
@@ -154,16 +145,20 @@ impl Download<'_> {
         self,
         node: NodeId,
         range: Range<u64>,
-        grant: Grant,
+        mut grant: Grant,
     ) -> Result<Outcome, BlobError> {
         let request = Request::Read {
             claim: self.claim.clone(),
             start: range.start,
             end: range.end,
         };
-        let sent_us = clock::monotonic_us();
+        let blob = self.claim.blob;
         let bytes = range.end - range.start;
-        let (available, encoded) = match self.transfer.ask(node, &request).await {
+        let lane = self
+            .transfer
+            .in_flight
+            .assign(&mut grant, node, blob.size, bytes);
+        let (available, encoded) = match self.transfer.ask_on(lane, node, &request).await {
             Ok(Response::Data { available, encoded }) => (available, encoded),
             Ok(Response::Pending { available }) => return Ok(Outcome::Pending { available }),
             Ok(_) => {
@@ -171,10 +166,12 @@ impl Download<'_> {
                     "it does not have the blob, or does not accept the ticket",
                 ));
             }
+            Err(reason @ AskError::Timeout { .. }) => {
+                return Ok(Outcome::Silent(reason.to_string()));
+            }
             Err(reason) => return Ok(Outcome::Failed(reason.to_string())),
         };
-        grant.on_response(bytes, clock::monotonic_us() - sent_us);
-        let blob = self.claim.blob;
+
         let partial = self.partial.cloned();
         let lease = self.lease.clone();
         let wanted_by = self.wanted_by;

@@ -1,32 +1,30 @@
 //! Downloads from other nodes.
 //!
-//! `plan` decides which range to request from which holder, and `window` decides how much may be in
-//! flight. Both are free of I/O. `download` and `link` connect them to the network and the store.
+//! `plan` decides which range to request from which holder, without I/O. `download` connects it to
+//! the network and the store, within the memory limits of `in_flight`.
 
 mod ask_error;
 mod download;
-mod link;
+mod in_flight;
 mod plan;
-mod window;
 
-use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Arc, Weak};
+use std::collections::BTreeSet;
+use std::sync::Arc;
 use std::time::Duration;
 
 use futures::{StreamExt as _, TryStreamExt as _, stream};
 use mesh30k_ledger::codec::encode;
 use mesh30k_ledger::types::NodeId;
-use mesh30k_p2p::Control;
+use mesh30k_p2p::{Control, Lane};
 use mesh30k_runtime::budget::KeyedBudget;
 use mesh30k_runtime::roster::SharedRoster;
 use mesh30k_runtime::{clock, lanes};
 use mesh30k_types::blob::BlobRef;
-use parking_lot::Mutex;
 use tokio::sync::Semaphore;
 
 use self::ask_error::AskError;
 use self::download::Download;
-use self::link::Link;
+use self::in_flight::{InFlight, READS_MAX};
 pub(crate) use self::plan::HOLDERS_MAX;
 use crate::blocking::on_pool;
 use crate::error::BlobError;
@@ -34,8 +32,6 @@ use crate::store::{BLOCK_BYTES, Lease, LeasedTree, Store, distinct_files, quota_
 use crate::ticket::Ticket;
 use crate::wire::{Claim, Request, Response};
 
-/// Maximum size of all responses that have been requested but not yet written, in bytes.
-const IN_FLIGHT_BYTES_MAX: usize = 12 << 20;
 /// Maximum number of threads that write downloads.
 const WRITERS_MAX: usize = 4;
 /// Maximum number of concurrent downloads of one owner's blobs. Each holds up to two open files and
@@ -48,8 +44,7 @@ pub(crate) struct Transfer {
     pub(crate) control: Control,
     pub(crate) roster: SharedRoster,
     pub(crate) stall_timeout: Duration,
-    links: Mutex<BTreeMap<NodeId, Weak<Link>>>,
-    memory: Arc<Semaphore>,
+    in_flight: InFlight,
     writers: Semaphore,
     downloads: KeyedBudget<NodeId>,
 }
@@ -61,7 +56,6 @@ impl Transfer {
         roster: SharedRoster,
         stall_timeout: Duration,
     ) -> Self {
-        let memory = Arc::new(Semaphore::new(IN_FLIGHT_BYTES_MAX));
         let writers = Semaphore::new(WRITERS_MAX);
         let downloads = KeyedBudget::without_total(DOWNLOADS_MAX as usize);
         Self {
@@ -69,15 +63,23 @@ impl Transfer {
             control,
             roster,
             stall_timeout,
-            links: Mutex::default(),
-            memory,
+            in_flight: InFlight::new(),
             writers,
             downloads,
         }
     }
 
-    /// Sends one request.
+    /// Sends one request on the main connection.
     pub(crate) async fn ask(&self, node: NodeId, request: &Request) -> Result<Response, AskError> {
+        self.ask_on(lanes::BLOB, node, request).await
+    }
+
+    async fn ask_on(
+        &self,
+        lane: Lane,
+        node: NodeId,
+        request: &Request,
+    ) -> Result<Response, AskError> {
         let peer = self
             .roster
             .load()
@@ -85,12 +87,7 @@ impl Transfer {
             .ok_or(AskError::Unregistered)?;
         let body = self
             .control
-            .request(
-                peer,
-                lanes::BLOB,
-                encode(request).into(),
-                self.stall_timeout,
-            )
+            .request(peer, lane, encode(request).into(), self.stall_timeout)
             .await?;
         borsh::from_slice(&body).map_err(AskError::Malformed)
     }
@@ -273,7 +270,7 @@ impl Transfer {
         let mut leases = vec![root];
         let mut missing = Vec::new();
         // Each fetch looks for its file too, but many such checks would hold up the async thread.
-        if files.len() > window::REQUESTS_MAX {
+        if files.len() > READS_MAX {
             let checked = on_pool(move || {
                 for file in files {
                     match store.get(owner, &file) {
@@ -292,7 +289,7 @@ impl Transfer {
             stream::iter(missing).map(|blob| self.fetch(ticket, tree, blob, holders, wanted_by));
         leases.extend(
             fetches
-                .buffer_unordered(window::REQUESTS_MAX)
+                .buffer_unordered(READS_MAX)
                 .try_collect::<Vec<_>>()
                 .await?,
         );
@@ -373,16 +370,5 @@ impl Transfer {
         let _turn = self.writers.acquire().await;
         let store = Arc::clone(&self.store);
         on_pool(move || work(&store)).await
-    }
-
-    /// Returns the flow control state for a peer. It lasts as long as any download uses that peer.
-    fn link(&self, node: NodeId) -> Arc<Link> {
-        let mut links = self.links.lock();
-        links.get(&node).and_then(Weak::upgrade).unwrap_or_else(|| {
-            let link = Arc::new(Link::new(Arc::clone(&self.memory)));
-            links.retain(|_, link| link.strong_count() > 0);
-            links.insert(node, Arc::downgrade(&link));
-            link
-        })
     }
 }

@@ -3,11 +3,15 @@
 //! Every holder is asked for the first range that is still needed, so faster holders serve more.
 //! Because downloads proceed in order, a node that is still downloading can already serve a prefix.
 //!
+//! A holder is assigned about as much as it has delivered in the last two seconds, like a peer in
+//! BitTorrent. That is several round trips of work, so TCP never runs out of data. But a slow holder
+//! cannot claim ranges that a fast one would deliver sooner, and a cancelled download stops soon.
+//!
 //! The owner is the *origin*. It names the nodes that started the same download earlier, and is
 //! then spared while they deliver. Simultaneous downloads thus form a pipeline, as in Hoplite
 //! (Zhuang et al., 2021), and the origin sends about one copy.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, VecDeque};
 use std::ops::Range;
 
 use bao_tree::ByteRanges;
@@ -20,7 +24,12 @@ use crate::store::BLOCK_BYTES;
 /// Maximum number of holders of one download, besides the origin.
 pub(crate) const HOLDERS_MAX: usize = 8;
 /// A blob of at most this many bytes is not worth a round trip to ask the origin for other holders.
-const SMALL_BYTES: u64 = 1 << 20;
+pub(super) const SMALL_BYTES: u64 = 1 << 20;
+/// A holder's backlog may have these bytes, plus those that it delivered within [`BACKLOG_MS`].
+const BACKLOG_BYTES_MIN: u64 = 256 << 10;
+const BACKLOG_MS: u64 = 2_000;
+/// A full backlog has at least this many requests, so that it is refilled before it is empty.
+const BACKLOG_REQUESTS_MIN: u64 = 4;
 /// Delay before a holder that did not have a range yet is asked again.
 pub(super) const POLL_MS: u64 = 25;
 /// Delay before a holder is asked again, by its number of consecutive failures.
@@ -35,20 +44,47 @@ pub(super) enum Outcome {
     Pending { available: u64 },
     /// The request failed for a reason that may pass, such as the end of a relay circuit.
     Failed(String),
+    /// The request timed out, so the holder has sent nothing for the stall timeout.
+    Silent(String),
     /// The holder denied the request or sent wrong data.
     Rejected(&'static str),
 }
 
-#[derive(Debug)]
+#[derive(Debug, Default)]
 struct Holder {
     /// The open requests and the times at which they were sent.
     requests: Vec<(Range<u64>, u64)>,
+    /// The time at which the holder last delivered its oldest request.
+    advanced_ms: u64,
+    /// The times and sizes of its recent deliveries.
+    deliveries: VecDeque<(u64, u64)>,
     available: u64,
     paused_until_ms: u64,
-    /// The time of the first request since the holder last delivered.
+    /// The time of the first failure or empty answer since the holder last delivered.
     waiting_since_ms: Option<u64>,
     /// Number of failures since the holder last answered.
     failures: u32,
+}
+
+impl Holder {
+    fn backlog_bytes(&self) -> u64 {
+        self.requests
+            .iter()
+            .map(|(range, _)| range.end - range.start)
+            .sum()
+    }
+
+    fn backlog_bytes_max(&self) -> u64 {
+        BACKLOG_BYTES_MIN + self.deliveries.iter().map(|(_, bytes)| bytes).sum::<u64>()
+    }
+
+    fn record_delivery(&mut self, now_ms: u64, bytes: u64) {
+        let outdated = self
+            .deliveries
+            .partition_point(|(at_ms, _)| at_ms + BACKLOG_MS <= now_ms);
+        self.deliveries.drain(..outdated);
+        self.deliveries.push_back((now_ms, bytes));
+    }
 }
 
 /// The state of one download. Times are monotonic milliseconds.
@@ -95,13 +131,9 @@ impl Plan {
         for node in nodes {
             let has_room = node == self.origin || self.others().count() < HOLDERS_MAX;
             if has_room && !self.dropped.contains_key(&node) {
-                let available = self.size;
                 let holder = Holder {
-                    requests: vec![],
-                    available,
-                    paused_until_ms: 0,
-                    waiting_since_ms: None,
-                    failures: 0,
+                    available: self.size,
+                    ..Holder::default()
                 };
                 self.holders.entry(node).or_insert(holder);
             }
@@ -148,8 +180,7 @@ impl Plan {
             .collect()
     }
 
-    /// Assigns up to `bytes_max` to a holder. `bytes_max` must be a number of whole blocks, or the
-    /// size of the blob.
+    /// Assigns up to `bytes_max` to a holder. `bytes_max` must be a number of whole blocks.
     pub(super) fn request(
         &mut self,
         now_ms: u64,
@@ -157,10 +188,12 @@ impl Plan {
         bytes_max: u64,
     ) -> Option<Range<u64>> {
         let offer = self.offer(now_ms, node, &self.needed(now_ms)?)?;
-        let range = offer.start..offer.end.min(offer.start + bytes_max);
         let holder = self.holders.get_mut(&node)?;
+        let blocks = holder.backlog_bytes_max() / BACKLOG_REQUESTS_MIN / BLOCK_BYTES;
+        let bytes = bytes_max.min(blocks * BLOCK_BYTES);
+
+        let range = offer.start..offer.end.min(offer.start + bytes);
         holder.requests.push((range.clone(), now_ms));
-        holder.waiting_since_ms.get_or_insert(now_ms);
         Some(range)
     }
 
@@ -179,6 +212,10 @@ impl Plan {
         let Some(holder) = self.holders.get_mut(&node) else {
             return;
         };
+        let is_oldest = holder
+            .requests
+            .first()
+            .is_some_and(|(open, _)| open == range);
         let sent_ms = holder
             .requests
             .extract_if(.., |(open, _)| open == range)
@@ -196,12 +233,17 @@ impl Plan {
                 holder.available = whole_blocks(available);
                 holder.failures = 0;
                 holder.waiting_since_ms = None;
+                holder.record_delivery(now_ms, bytes);
+                if is_oldest {
+                    holder.advanced_ms = now_ms;
+                }
                 if node == self.origin {
                     self.origin_bytes_per_ms
                         .get_or_insert(bytes / (now_ms - sent_ms).max(1));
                 }
                 return;
             }
+            Outcome::Silent(reason) => return self.drop_holder(node, reason),
             Outcome::Rejected(reason) => return self.drop_holder(node, reason.to_owned()),
             Outcome::Pending { available } => {
                 holder.available = whole_blocks(available);
@@ -218,7 +260,7 @@ impl Plan {
                 reason
             }
         };
-        if now_ms >= *holder.waiting_since_ms.get_or_insert(sent_ms) + self.stall_ms {
+        if now_ms >= *holder.waiting_since_ms.get_or_insert(now_ms) + self.stall_ms {
             self.drop_holder(node, reason);
         }
     }
@@ -228,24 +270,25 @@ impl Plan {
         self.dropped.insert(node, reason);
     }
 
-    /// Returns the time after which a request is hedged: its range is also requested from another
-    /// holder.
+    /// Returns the time after which a holder's requests are hedged: their ranges are also requested
+    /// from another holder.
     const fn late_ms(&self) -> u64 {
         self.stall_ms / 5
     }
 
+    /// The time that a request waits behind earlier ones does not count.
     fn is_late(&self, now_ms: u64, holder: &Holder) -> bool {
-        holder
-            .requests
-            .iter()
-            .any(|(_, sent_ms)| now_ms >= sent_ms + self.late_ms())
+        let Some((_, sent_ms)) = holder.requests.first() else {
+            return false;
+        };
+        now_ms >= holder.advanced_ms.max(*sent_ms) + self.late_ms()
     }
 
     /// Returns the first missing range that is not about to arrive.
     fn needed(&self, now_ms: u64) -> Option<Range<u64>> {
         let mut needed = self.missing.clone();
-        for (range, sent_ms) in self.holders.values().flat_map(|holder| &holder.requests) {
-            if now_ms < sent_ms + self.late_ms() {
+        for holder in self.holders.values().filter(|it| !self.is_late(now_ms, it)) {
+            for (range, _) in &holder.requests {
                 needed -= ByteRanges::from(range.clone());
             }
         }
@@ -258,7 +301,8 @@ impl Plan {
     /// Returns the start of `needed`, as far as a holder should be asked for it now.
     fn offer(&self, now_ms: u64, node: NodeId, needed: &Range<u64>) -> Option<Range<u64>> {
         let holder = self.holders.get(&node)?;
-        if now_ms < holder.paused_until_ms || self.is_late(now_ms, holder) {
+        let is_full = holder.backlog_bytes() >= holder.backlog_bytes_max();
+        if is_full || now_ms < holder.paused_until_ms || self.is_late(now_ms, holder) {
             return None;
         }
         let mut may_fill = needed.start < holder.available;

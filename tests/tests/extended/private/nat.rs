@@ -69,6 +69,14 @@ impl Site {
         self.enter().api().status().unwrap().paths
     }
 
+    fn bulk_opened(&self) -> u64 {
+        let count = self.script(&format!(
+            "curl -s --noproxy '*' 127.0.0.1:{DEFAULT_API_PORT}/metrics |
+            sed -n 's/^mesh30k_p2p_bulk_opened_total //p'"
+        ));
+        count.trim().parse().unwrap()
+    }
+
     /// Waits until a task on another machine succeeds.
     fn works_again(&self, text: &str) {
         let since = Stopwatch::start();
@@ -140,10 +148,29 @@ fn members_behind_nat_work_through_a_reachable_one() {
         });
 
     // Hole punching works between two port-restricted NATs, but not with a symmetric one.
-    let _dora = ana.add("dora", internet.machine(Some(Router::ChangedPort)));
+    let dora = ana.add("dora", internet.machine(Some(Router::ChangedPort)));
     let paths = "direct to ana, dora; by relay to cleo";
     ben.enter().prints("status", paths);
     assert!(unwrapped(&ben.enter().shell.run(&["doctor"]).stdout).contains(paths));
+
+    // A file needs a second hole, or a circuit on a bulk connection to the relay.
+    let hash =
+        ben.script("head -c 300000 /dev/urandom | mesh30k node blob put --public --name file");
+    let sender = ben.enter().api().status().unwrap().node.unwrap();
+    for (site, connections) in [(&dora, 1), (&cleo, 2)] {
+        site.script(&format!(
+            "mesh30k node blob get {} --from {sender} --out file",
+            hash.trim()
+        ));
+        wait_until(
+            "it has its bulk connections",
+            OUTCOME_TIMEOUT,
+            || match site.bulk_opened() {
+                opened if opened >= connections => Ok(()),
+                opened => Err(format!("{} has {opened}", site.member.name)),
+            },
+        );
+    }
 }
 
 /// Two symmetric NATs leave only the path through the relay.

@@ -3,6 +3,7 @@
 use proptest::prelude::*;
 
 use super::*;
+use crate::wire::READ_BYTES_MAX;
 
 const ORIGIN: NodeId = NodeId(1);
 const STALL_MS: u64 = 10_000;
@@ -47,7 +48,7 @@ fn respond(kind: Kind, now_ms: u64, range: &Range<u64>, count: u64) -> (u64, Out
         Kind::Downloading => (10, Outcome::Written { available }),
         Kind::Flaky if count.is_multiple_of(3) => (10, Outcome::Failed("lost".to_owned())),
         Kind::Honest | Kind::Flaky => (10, whole),
-        Kind::Silent => (STALL_MS, Outcome::Failed("timeout".to_owned())),
+        Kind::Silent => (STALL_MS, Outcome::Silent("timeout".to_owned())),
         Kind::Lying => (10, Outcome::Rejected("wrong data")),
         Kind::Promising => (
             10,
@@ -153,4 +154,73 @@ fn holders_serve_in_parallel() {
     let elapsed_ms =
         |holders| download(16 * SMALL_BYTES, 0, &vec![Kind::Honest; holders]).elapsed_ms;
     assert!(elapsed_ms(5) <= elapsed_ms(2) / 3);
+}
+
+/// Downloads from `holders` nodes through one link, whose round trip varies by up to 40 ms. Returns
+/// the share of the link's capacity that delivered new data, in percent, after the first 10 s.
+fn goodput_percent(holders: u64, bytes_per_ms: u64, rtt_ms: u64) -> u64 {
+    const WARM_UP_MS: u64 = 10_000;
+    const MEASURED_MS: u64 = 10_000;
+    let mut plan = Plan::new(0, 1 << 40, &ByteRanges::empty(), ORIGIN, STALL_MS);
+    plan.add_holders((2..2 + holders).map(NodeId));
+    let mut jitter = mesh30k_backoff::SplitMix::new(1);
+    let mut responses = VecDeque::new();
+    let mut link_free_ms = 0;
+    let mut now_ms = 0;
+    let mut new_bytes = 0;
+
+    while now_ms < WARM_UP_MS + MEASURED_MS {
+        while let Some(node) = plan.ready(now_ms).pop() {
+            let range = plan.request(now_ms, node, READ_BYTES_MAX).unwrap();
+            let earliest_ms = now_ms + rtt_ms + jitter.below(40);
+            link_free_ms = earliest_ms.max(link_free_ms) + (range.end - range.start) / bytes_per_ms;
+            responses.push_back((link_free_ms, node, range));
+        }
+
+        let (arrival_ms, node, range) = responses.pop_front().unwrap();
+        now_ms = arrival_ms;
+        if now_ms > WARM_UP_MS && plan.missing.contains(&range.start) {
+            new_bytes += range.end - range.start;
+        }
+        plan.on_outcome(
+            now_ms,
+            node,
+            &range,
+            Outcome::Written {
+                available: u64::MAX,
+            },
+        );
+    }
+    new_bytes * 100 / (bytes_per_ms * (now_ms - WARM_UP_MS))
+}
+
+#[test]
+fn download_fills_slow_distant_and_jittery_links() {
+    for (holders, bytes_per_ms, rtt_ms) in [
+        (1, 6_250, 4),
+        (1, 6_250, 60),
+        (1, 6_250, 600),
+        (1, 60, 600),
+        (3, 625, 80),
+    ] {
+        let percent = goodput_percent(holders, bytes_per_ms, rtt_ms);
+        assert!(
+            percent >= 90,
+            "{percent} % of {bytes_per_ms} kB/s at {rtt_ms} ms"
+        );
+    }
+}
+
+#[test]
+fn lost_connection_does_not_drop_a_holder_whose_queue_was_long() {
+    let mut plan = Plan::new(0, SMALL_BYTES, &ByteRanges::empty(), ORIGIN, STALL_MS);
+    plan.add_holders([ORIGIN]);
+    let range = plan.request(0, ORIGIN, REQUEST_BYTES).unwrap();
+    plan.on_outcome(
+        2 * STALL_MS,
+        ORIGIN,
+        &range,
+        Outcome::Failed("lost".to_owned()),
+    );
+    assert!(!plan.has_failed());
 }

@@ -24,6 +24,8 @@ use crate::calls::wire::{MESSAGE_BYTES_MAX, Request, Response};
 const CALLS_PER_HOST_MAX: usize = MAX_IN_FLIGHT - 16;
 /// Delay before a request is sent again.
 pub(super) const RETRY_PAUSE: Duration = Duration::from_millis(50);
+/// A larger request uses the bulk connection, so that it delays no vote and no streamed answer.
+const MAIN_BYTES_MAX: usize = 128 << 10;
 
 /// The reason why a request has no response.
 #[derive(Debug)]
@@ -101,12 +103,17 @@ impl Link {
             ));
         }
         let body = Bytes::from(encode(&request));
+        let lane = if body.len() > MAIN_BYTES_MAX {
+            lanes::MODEL.bulk()
+        } else {
+            lanes::MODEL
+        };
         let deadline = Instant::now() + timeout;
         let bytes = loop {
             match self
                 .services
                 .control
-                .request(peer, lanes::MODEL, body.clone(), timeout)
+                .request(peer, lane, body.clone(), timeout)
                 .await
             {
                 Err(RequestError::Busy | RequestError::QueueFull { .. })
