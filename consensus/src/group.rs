@@ -11,7 +11,15 @@ pub type MemberId = u64;
 /// The random id of a data directory, registered on the ledger. It is the only way to detect that a
 /// node has lost its data and rejoined under its old node id.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
-pub struct StoreId(pub [u8; 32]);
+pub struct StoreId(pub [u8; 8]);
+
+impl From<[u8; 32]> for StoreId {
+    /// Shortens the id on the ledger, because every Raft heartbeat and its answer carry it. The id
+    /// is public, so it only has to rule out accidents.
+    fn from([a, b, c, d, e, f, g, h, ..]: [u8; 32]) -> Self {
+        Self([a, b, c, d, e, f, g, h])
+    }
+}
 
 impl fmt::Display for StoreId {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {

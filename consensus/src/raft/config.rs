@@ -159,7 +159,7 @@ mod tests {
 
     #[test]
     fn election_timeout_must_exceed_heartbeat_interval() {
-        let mut group = GroupConfig::global(0, 0, 1, StoreId([0; 32]));
+        let mut group = GroupConfig::global(0, 0, 1, StoreId([0; 8]));
         assert_eq!(group.openraft().unwrap().enable_leader_restore, Some(false));
 
         group.timing.election_timeout_ms = group.timing.heartbeat_ms;

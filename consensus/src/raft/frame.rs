@@ -156,11 +156,11 @@ mod tests {
     fn frame_of_release_0_1_is_read_and_written() {
         let sender = Sender {
             member: 5,
-            store_id: StoreId([7; 32]),
+            store_id: StoreId([7; 8]),
         };
         let released = [
             [1_u8, 5].as_slice(),
-            [7_u8; 32].as_slice(),
+            [7_u8; 8].as_slice(),
             [9_u8].as_slice(),
         ]
         .concat();

@@ -152,7 +152,7 @@ impl BaseServices {
         }
         let validator = service.validator;
         let ledger = service.handle.clone();
-        let store_id = StoreId(parts.store_id.0);
+        let store_id = StoreId::from(parts.store_id.0);
         let groups = Arc::new(ProcessGroups::new(
             store_id,
             kv,

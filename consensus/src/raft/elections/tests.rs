@@ -21,7 +21,7 @@ fn sector(now_s: &Arc<AtomicU64>) -> [Elections; 3] {
         };
         let voters = || (1..=3).map(|voter| (voter, key(voter).public())).collect();
         let electorate = Electorate::changing(context, move || Arc::new(key(me)), voters);
-        let config = GroupConfig::sector(GroupId::sector(0, 0, 0), me, StoreId([0; 32]));
+        let config = GroupConfig::sector(GroupId::sector(0, 0, 0), me, StoreId([0; 8]));
         let kv = Arc::new(MemDisk::new(FlushMode::Immediate).open());
         let now_s = Arc::clone(now_s);
         let clock = Box::new(move || Duration::from_secs(now_s.load(Ordering::Relaxed)));

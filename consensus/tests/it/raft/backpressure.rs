@@ -87,7 +87,7 @@ async fn start(disk: &MemDisk, has_room: bool) -> Run {
     let check = accept_any_peer();
     let set = GroupSet::new(GroupSetConfig {
         me: 1,
-        store_id: StoreId([1; 32]),
+        store_id: StoreId([1; 8]),
         store,
         transport,
         check,

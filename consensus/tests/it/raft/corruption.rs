@@ -30,7 +30,7 @@ async fn start(disk: &MemDisk) -> Result<(GroupSet<SimRuntime>, Group<SimRuntime
     let check = accept_any_peer();
     let set = GroupSet::new(GroupSetConfig {
         me: 1,
-        store_id: StoreId([1; 32]),
+        store_id: StoreId([1; 8]),
         store,
         transport,
         check,

@@ -24,7 +24,7 @@ const GROUP: GroupId = GroupId::sector(2, 0, 0);
 type Sets = crate::raft::wire::Sets<SimRuntime>;
 
 fn store_id(member: MemberId) -> StoreId {
-    StoreId([member as u8; 32])
+    StoreId([member as u8; 8])
 }
 
 /// Starts three members. The member `wiped` has an unregistered data directory id, as if its disk
@@ -45,7 +45,7 @@ async fn three(
     });
     for me in 1..=3 {
         let disk = if wiped == Some(me) {
-            StoreId([99; 32])
+            StoreId([99; 8])
         } else {
             store_id(me)
         };
@@ -183,7 +183,7 @@ fn invalid_requests_are_refused_with_reason() {
 /// leader of `term`.
 fn claim(from: u8, term: u64, leader: u8) -> Vec<u8> {
     let mut frame = vec![1, from];
-    frame.extend([from; 32]);
+    frame.extend([from; 8]);
     frame.push(2);
     let mut rest = term;
     while rest > 0x7f {

@@ -34,7 +34,7 @@ async fn start(folder: &Path) -> Run {
             last: Arc::default(),
         });
         let store = Arc::new(store);
-        let store_id = StoreId([me as u8; 32]);
+        let store_id = StoreId([me as u8; 8]);
         let check = accept_any_peer();
         all.push((
             GroupSet::new(GroupSetConfig {

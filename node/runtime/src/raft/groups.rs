@@ -86,7 +86,7 @@ impl ProcessGroups {
 fn check_by_ledger(roster: SharedRoster) -> PeerCheck {
     Arc::new(
         move |node, store| match roster.load().nodes.get(&NodeId(node)) {
-            Some(known) if known.record.store_id.0 == store.0 => Ok(()),
+            Some(known) if StoreId::from(known.record.store_id.0) == *store => Ok(()),
             Some(_) => Err(PeerRejected::WrongStore { member: node }),
             None => Err(PeerRejected::Unregistered { member: node }),
         },

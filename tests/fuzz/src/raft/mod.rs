@@ -71,7 +71,7 @@ mod samples {
     pub(super) fn all() -> Vec<(&'static str, Vec<u8>)> {
         let sender = Sender {
             member: 1,
-            store_id: StoreId([7; 32]),
+            store_id: StoreId([7; 8]),
         };
         let vote = Vote::new_committed(3, 1);
         let at: LogId = log_id(3, 9);

@@ -88,7 +88,7 @@ pub(crate) async fn usurp(aim: &AttackTarget) -> Result<u64> {
             let frame = postcard::to_stdvec(&(
                 1_u8,
                 number,
-                StoreId(store_id.0),
+                StoreId::from(store_id.0),
                 2_u32,
                 claim,
                 None::<()>,

@@ -98,7 +98,7 @@ impl Intruder {
         Self {
             network,
             identity,
-            store_id: StoreId(data.store_id()),
+            store_id: StoreId::from(data.store_id()),
             context,
             runtime,
         }

@@ -108,7 +108,7 @@ impl Transport for Port {
                     .map(|term| Stage::PreVote.signing_hash(&context(), group, term, me));
                 let attestation = hash.map(|hash| key(target).sign(&hash.0));
                 let frame: Frame<Answer> =
-                    (1, target, StoreId([0; 32]), (response, None, attestation));
+                    (1, target, StoreId([0; 8]), (response, None, attestation));
                 return Ok(postcard::to_stdvec(&frame).unwrap().into());
             }
             // Honest members respond later than liars.
@@ -200,7 +200,7 @@ impl Mesh {
         let transport = Arc::new(Port(Arc::clone(&self.network), me));
         let set = GroupSet::new(GroupSetConfig {
             me,
-            store_id: StoreId([0; 32]),
+            store_id: StoreId([0; 8]),
             store,
             transport,
             check,
@@ -291,7 +291,7 @@ impl Mesh {
             Request::Snapshot(..) => RaftLane::Snapshot,
             _ => RaftLane::Vote,
         };
-        let frame = postcard::to_stdvec(&(1_u8, from, StoreId([0; 32]), request, proof)).unwrap();
+        let frame = postcard::to_stdvec(&(1_u8, from, StoreId([0; 8]), request, proof)).unwrap();
         let mut answers = BTreeMap::new();
         for (member, group) in &self.groups {
             let (.., answer): Frame<Answer> =

@@ -75,7 +75,7 @@ async fn start(history: &Arc<Mutex<History>>) -> Vec<Member> {
             me,
         });
         let store = Arc::new(MemDisk::new(FlushMode::Immediate).open());
-        let store_id = StoreId([me as u8; 32]);
+        let store_id = StoreId([me as u8; 8]);
         let set = GroupSet::new(GroupSetConfig {
             me,
             store_id,

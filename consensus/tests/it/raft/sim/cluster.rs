@@ -104,7 +104,7 @@ impl Cluster {
         let check = accept_any_peer();
         let set = GroupSet::new(GroupSetConfig {
             me,
-            store_id: StoreId([me as u8; 32]),
+            store_id: StoreId([me as u8; 8]),
             store,
             transport,
             check,

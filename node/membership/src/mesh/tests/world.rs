@@ -389,7 +389,7 @@ impl TestNode {
         let disk = MemDisk::new(FlushMode::Immediate);
         let groups = GroupSet::new(GroupSetConfig {
             me: number,
-            store_id: StoreId([u8::try_from(number).unwrap(); 32]),
+            store_id: StoreId([u8::try_from(number).unwrap(); 8]),
             store: Arc::new(disk.open()),
             transport: Arc::new(RaftTransport::new(control.clone(), roster.clone())),
             check: accept_any_peer(),

@@ -147,7 +147,12 @@ async fn join(part: &MemberConfig, control: Control) -> Result<Group<RaftRuntime
         nodes,
         ..TopologyChanges::default()
     }));
-    let groups = ProcessGroups::new(StoreId(seed(part.number)), Arc::new(store), control, roster);
+    let groups = ProcessGroups::new(
+        StoreId::from(seed(part.number)),
+        Arc::new(store),
+        control,
+        roster,
+    );
     let groups = groups.of(NodeId(u64::from(part.number)))?;
     let config = groups.preset(GroupId::global(0, 0));
     let group = groups

@@ -29,7 +29,7 @@ impl Common {
         let credentials = Credentials {
             node,
             key: validator_key(node.0),
-            store_id: StoreId([u8::try_from(node.0).unwrap(); 32]),
+            store_id: StoreId([u8::try_from(node.0).unwrap(); 8]),
             context: self.genesis.context(),
             group: GroupId::global(0, 0),
         };

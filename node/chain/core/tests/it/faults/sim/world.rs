@@ -232,7 +232,7 @@ impl World {
         ));
         let set = GroupSet::new(GroupSetConfig {
             me: me.0,
-            store_id: StoreId([u8::try_from(me.0).unwrap(); 32]),
+            store_id: StoreId([u8::try_from(me.0).unwrap(); 8]),
             store: Arc::clone(&kv),
             transport: self.common.net.port(me.0),
             check: accept_any_peer(),
