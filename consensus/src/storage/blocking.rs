@@ -9,9 +9,9 @@
 //! 2. While [`is_disk_stalled`], the node polls every task [`in_place`]. A task that then touches
 //!    the disk in any way, or waits for a lock that a writer holds, blocks only itself.
 
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use tokio::runtime::{Handle, RuntimeFlavor};
 use tokio::time::Instant;
 
@@ -21,16 +21,12 @@ const STALLED_AFTER: Duration = Duration::from_millis(50);
 /// The start times of the writes in progress, oldest first.
 static WRITES: Mutex<Vec<Instant>> = Mutex::new(Vec::new());
 
-fn writes() -> MutexGuard<'static, Vec<Instant>> {
-    WRITES.lock().unwrap_or_else(PoisonError::into_inner)
-}
-
 /// An entry of [`WRITES`], which is removed on drop.
 struct Writing(Instant);
 
 impl Drop for Writing {
     fn drop(&mut self) {
-        let mut writes = writes();
+        let mut writes = WRITES.lock();
         if let Some(index) = writes.iter().position(|began| *began == self.0) {
             writes.remove(index);
         }
@@ -48,13 +44,16 @@ pub fn in_place<T>(work: impl FnOnce() -> T) -> T {
 /// Runs `write` [`in_place`], and lets [`is_disk_stalled`] see how long it takes.
 pub fn wait_for_disk<T>(write: impl FnOnce() -> T) -> T {
     let writing = Writing(Instant::now());
-    writes().push(writing.0);
+    WRITES.lock().push(writing.0);
     in_place(write)
 }
 
 /// Returns for how long the oldest write in progress has waited, or zero if there is none.
 pub fn disk_wait() -> Duration {
-    writes().first().map_or(Duration::ZERO, Instant::elapsed)
+    WRITES
+        .lock()
+        .first()
+        .map_or(Duration::ZERO, Instant::elapsed)
 }
 
 /// Returns whether a write of this process is waiting for the disk for unusually long.

@@ -17,6 +17,7 @@
 //! - A failed fsync is never retried. It calls the [`FatalHandler`], which terminates the process.
 
 mod batch;
+#[cfg(feature = "tokio")]
 pub mod blocking;
 mod error;
 mod fatal;

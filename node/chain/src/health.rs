@@ -83,7 +83,7 @@ impl ChainHealth {
             tip,
             ordered_height: side
                 .as_ref()
-                .and_then(|side| side.shared.core_unless_stalled())
+                .and_then(|side| side.core_unless_stalled())
                 .map_or(tip.height, |core| core.tip_header().0),
             is_validator: side.is_some(),
             leader: side

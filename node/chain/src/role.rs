@@ -3,8 +3,9 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use mesh30k_chain_core::SharedCore;
+use mesh30k_chain_core::{Core, SharedCore};
 use mesh30k_consensus::raft::Group;
+use mesh30k_consensus::storage::blocking::is_disk_stalled;
 use mesh30k_ledger::finality::Header;
 use mesh30k_ledger::types::NodeId;
 use mesh30k_runtime::disk::DiskHandle;
@@ -22,9 +23,17 @@ pub(crate) struct ValidatorSide {
 }
 
 impl ValidatorSide {
+    /// Locks the core for a report, which must not wait for a stalled disk.
+    pub(crate) fn core_unless_stalled(&self) -> Option<std::sync::MutexGuard<'_, Core>> {
+        if is_disk_stalled() {
+            return self.shared.try_core();
+        }
+        Some(self.shared.core())
+    }
+
     /// Returns the lowest block that is not final, and the validators that it waits for.
     pub(crate) fn awaited_votes(&self) -> Option<(Header, Vec<NodeId>)> {
-        let core = self.shared.core_unless_stalled()?;
+        let core = self.core_unless_stalled()?;
         let (header, missing) = core.tracker.awaited_votes()?;
         // No validator votes before the agreement, so name only those that keep it waiting.
         match core.absent_validators() {

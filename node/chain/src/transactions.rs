@@ -109,7 +109,7 @@ impl Transactions {
             .0
             .role
             .validator()
-            .and_then(|side| side.shared.core_unless_stalled()?.ordered(id))
+            .and_then(|side| side.core_unless_stalled()?.ordered(id))
         {
             return Ok(TxStatus::Ordered(height));
         }

@@ -8,7 +8,6 @@ use mesh30k_consensus::app::{
     AppSnapshot, Application, CapacityCheck, EntryPolicy, LogPosition, RestoreRefused,
 };
 use mesh30k_consensus::storage::StoreError;
-use mesh30k_consensus::storage::blocking::{in_place, is_disk_stalled};
 use mesh30k_ledger::block::{Block, MAX_BLOCK_BYTES};
 use mesh30k_ledger::codec::{decode, encode};
 use mesh30k_ledger::execute::execute_with;
@@ -65,19 +64,17 @@ impl SharedCore {
     /// Panics if the lock is poisoned, because a partially updated core must not sign anything.
     #[expect(clippy::expect_used, reason = "only propagates an earlier panic")]
     pub fn core(&self) -> std::sync::MutexGuard<'_, Core> {
-        if let Ok(core) = self.core.try_lock() {
+        if let Some(core) = self.try_core() {
             return core;
         }
         // The holder may be writing to disk.
-        in_place(|| self.core.lock()).expect("the core lock is poisoned")
+        self.work(|| self.core.lock())
+            .expect("the core lock is poisoned")
     }
 
-    /// Like [`Self::core`], but does not wait while the disk is stalled. Use it for reports.
-    pub fn core_unless_stalled(&self) -> Option<std::sync::MutexGuard<'_, Core>> {
-        if is_disk_stalled() {
-            return self.core.try_lock().ok();
-        }
-        Some(self.core())
+    /// Locks the core if that needs no wait.
+    pub fn try_core(&self) -> Option<std::sync::MutexGuard<'_, Core>> {
+        self.core.try_lock().ok()
     }
 
     /// Executes certified blocks from a peer in order. Skips any block that does not extend the

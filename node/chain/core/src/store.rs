@@ -17,7 +17,6 @@ use std::sync::{Arc, OnceLock};
 use borsh::{BorshDeserialize, BorshSerialize};
 use mesh30k_consensus::app::LogPosition;
 use mesh30k_consensus::finality::FinalTip;
-use mesh30k_consensus::storage::blocking::in_place;
 use mesh30k_consensus::storage::{KvStore, ScanLimit, StoreError, Table, WriteBatch};
 use mesh30k_ledger::block::Block;
 use mesh30k_ledger::codec::{decode, encode};
@@ -315,9 +314,7 @@ impl LedgerStore {
 
     /// Returns a guard that blocks commits, so that several reads see the same height.
     pub fn reading(&self) -> RwLockReadGuard<'_, ()> {
-        self.commit
-            .try_read()
-            .unwrap_or_else(|| in_place(|| self.commit.read()))
+        self.commit.read()
     }
 
     /// Returns the height, id, commitment and timestamp of the last final block, or `None` at
