@@ -7,7 +7,8 @@
 //!
 //! - [`KvStore`] is the store interface, and [`Table`] lists its keyspaces.
 //! - [`WriteBatch`] groups writes into one atomic update.
-//! - `RocksStore` (feature `rocksdb`) is the production implementation.
+//! - `RocksStore` (feature `rocksdb`) is the production implementation. It opens through
+//!   `recovery`, which tells a torn write from lost data.
 //! - [`MemDisk`] and [`MemStore`] are an in-memory implementation with fault injection, for tests
 //!   and simulation.
 //!
@@ -21,16 +22,14 @@ mod batch;
 pub mod blocking;
 mod error;
 mod fatal;
-#[cfg(feature = "rocksdb")]
-mod files;
 #[cfg(any(test, feature = "rocksdb"))]
 mod flusher;
 #[cfg(feature = "rocksdb")]
 mod image;
 mod kv;
-#[cfg(feature = "rocksdb")]
-mod log_mark;
 mod memory;
+#[cfg(feature = "rocksdb")]
+pub mod recovery;
 #[cfg(feature = "rocksdb")]
 mod rocks;
 

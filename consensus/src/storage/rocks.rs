@@ -4,15 +4,16 @@ use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
+use parking_lot::Mutex;
 use rocksdb::{
-    BlockBasedOptions, Cache, ColumnFamilyDescriptor, DB, DBCompressionType, DBRecoveryMode, Env,
-    ErrorKind, IteratorMode, LogLevel, LruCacheOptions, Options, ReadOptions,
+    BlockBasedOptions, Cache, ColumnFamilyDescriptor, DB, DBCompressionType,
+    DEFAULT_COLUMN_FAMILY_NAME, Env, ErrorKind, IteratorMode, LruCacheOptions, Options,
+    ReadOptions,
 };
 
 use crate::storage::blocking::wait_for_disk;
-use crate::storage::files;
 use crate::storage::flusher::Flusher;
-use crate::storage::log_mark::LogWatch;
+use crate::storage::recovery::{self, Mark, Tally, error_from, unreadable};
 use crate::storage::{
     DurableCallback, FatalHandler, FrozenScan, KeyValue, KvStore, ScanLimit, StoreError, SyncTime,
     Table, Write, WriteBatch, abort_on_fatal, image,
@@ -42,9 +43,10 @@ const COMPACTION_THREADS: i32 = 1;
 /// time of a consensus thread. At normal priority, flushing a large memtable delayed blocks by half
 /// a second. At the lowest priority (19), a flush might never finish on a busy machine.
 const BACKGROUND_NICE: i32 = 10;
-/// Number of RocksDB info log files to keep.
-const TEXT_LOGS: usize = 2;
-const TEXT_LOG_BYTES: usize = 1 << 20;
+/// The name of the [`Mark`]. It is in the database's directory, so that it moves with it.
+const MARK_FILE: &str = "SYNCED";
+/// Memtable size of the default column family, which holds only the [`Tally`].
+const TALLY_MEMTABLE_BYTES: usize = 1 << 20;
 
 /// The memory budget of a database.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -68,15 +70,15 @@ impl Default for RocksMemory {
 
 /// A key-value store backed by RocksDB.
 ///
-/// The only damage that recovery tolerates is a torn write at the end of the write-ahead log.
-/// RocksDB detects missing older logs through its manifest. A directory without `CURRENT` or the
-/// newest log is rejected before opening. After a failed fsync, the fatal handler runs and all
-/// later writes fail.
+/// Opening it drops a torn tail, and fails if synced data is lost; see [`recovery`]. After a failed
+/// fsync, the fatal handler runs and all later writes fail.
 pub struct RocksStore {
     // Must be dropped first. The flusher thread holds a reference to the database, which keeps the
     // lock file locked.
     flusher: Flusher,
     db: Arc<DB>,
+    /// The number of batches in the database. It is locked during a write.
+    batches: Arc<Mutex<u64>>,
     failed: Arc<AtomicBool>,
 }
 
@@ -100,9 +102,12 @@ impl RocksStore {
         memory: RocksMemory,
         fatal: FatalHandler,
     ) -> Result<Self, StoreError> {
-        files::refuse_incomplete(path)?;
         start_background_threads();
         let options = database_options(memory);
+        let mark = Mark(path.join(MARK_FILE));
+        let synced_batches = mark.read()?;
+        recovery::recover(path, &options, synced_batches)?;
+
         let mut lru = LruCacheOptions::default();
         lru.set_capacity(memory.block_cache_bytes);
         // By default, a small cache is split into 512 KiB shards. The index of a large file does
@@ -110,26 +115,28 @@ impl RocksStore {
         // shard instead.
         lru.set_num_shard_bits(0);
         let cache = Cache::new_lru_cache_opts(&lru);
-        let tables = Table::ALL.map(|table| {
-            ColumnFamilyDescriptor::new(table.name(), table_options(table, &cache, memory))
-        });
+        let tables = column_families(&cache, memory);
         let db =
             DB::open_cf_descriptors(&options, path, tables).map_err(|e| open_error(path, &e))?;
         refuse_lost_tables(&db, path)?;
+        let batches = Arc::new(Mutex::new(Tally::read(&db)?.check(synced_batches)?));
+
         let db = Arc::new(db);
         let failed = Arc::new(AtomicBool::new(false));
         let synced = Arc::clone(&db);
         let tripped = Arc::clone(&failed);
-        let mut watch = LogWatch::new(path);
+        let written = Arc::clone(&batches);
         let flusher = Flusher::spawn(
             move || {
-                sync_log(&synced, &mut watch).inspect_err(|_| tripped.store(true, Ordering::SeqCst))
+                sync_log(&synced, &written, &mark)
+                    .inspect_err(|_| tripped.store(true, Ordering::SeqCst))
             },
             fatal,
         )?;
         Ok(Self {
             flusher,
             db,
+            batches,
             failed,
         })
     }
@@ -146,19 +153,18 @@ impl RocksStore {
             action: "copy its files",
             reason: e.to_string(),
         })?;
-        files::refuse_incomplete(scratch)?;
         let memory = RocksMemory::default();
         let cache = Cache::new_lru_cache(memory.block_cache_bytes);
-        let tables = Table::ALL.map(|table| {
-            ColumnFamilyDescriptor::new(table.name(), table_options(table, &cache, memory))
-        });
+        let tables = column_families(&cache, memory);
         let mut options = database_options(memory);
         options.create_if_missing(false);
+        recovery::recover(scratch, &options, Mark(scratch.join(MARK_FILE)).read()?)?;
         let db = DB::open_cf_descriptors_read_only(&options, scratch, tables, false);
         let db = Arc::new(db.map_err(|e| error_from("open", &e))?);
         Ok(Self {
             flusher: Flusher::spawn(|| Ok(()), abort_on_fatal())?,
             db,
+            batches: Arc::default(),
             failed: Arc::default(),
         })
     }
@@ -203,7 +209,14 @@ impl RocksStore {
                 Write::Delete { table, key } => native.delete_cf(self.table(*table)?, key),
             }
         }
-        wait_for_disk(|| self.db.write(native)).map_err(|e| error_from("write", &e))
+
+        wait_for_disk(|| {
+            let mut batches = self.batches.lock();
+            Tally::count(&mut native, *batches + 1);
+            self.db.write(native).map_err(|e| error_from("write", &e))?;
+            *batches += 1;
+            Ok(())
+        })
     }
 
     fn read_options(from: &[u8], to: Option<&[u8]>) -> ReadOptions {
@@ -322,9 +335,33 @@ fn refuse_lost_tables(db: &DB, folder: &Path) -> Result<(), StoreError> {
         blob_bytes = blob_bytes.saturating_add(live_bytes.unwrap_or(0));
     }
     let table_bytes = tables.iter().map(|file| file.size as u64).sum();
-    files::refuse_short(folder, "sst", table_bytes)?;
-    files::refuse_short(folder, "blob", blob_bytes)?;
+    refuse_short(folder, "sst", table_bytes)?;
+    refuse_short(folder, "blob", blob_bytes)?;
     db.enable_file_deletions().map_err(failed)
+}
+
+/// Fails if the files with this extension have fewer than `expected_bytes` in total.
+fn refuse_short(folder: &Path, extension: &str, expected_bytes: u64) -> Result<(), StoreError> {
+    let mut found_bytes = 0_u64;
+    for entry in std::fs::read_dir(folder).map_err(unreadable)? {
+        let path = entry.map_err(unreadable)?.path();
+        if path.extension().is_some_and(|found| found == extension) {
+            match path.metadata() {
+                // An obsolete file has just been deleted.
+                Err(error) if error.kind() == std::io::ErrorKind::NotFound => {}
+                file => found_bytes = found_bytes.saturating_add(file.map_err(unreadable)?.len()),
+            }
+        }
+    }
+    if found_bytes < expected_bytes {
+        let folder = folder.display();
+        let reason = format!(
+            "the *.{extension} files in {folder} have {found_bytes} bytes instead of \
+             {expected_bytes}"
+        );
+        return Err(StoreError::Corrupt { reason });
+    }
+    Ok(())
 }
 
 /// Collects entries from an iterator, up to the limit.
@@ -345,38 +382,13 @@ fn collect(
     Ok(found)
 }
 
-/// Syncs the write-ahead log, and updates the marker file if the log has rolled over.
-fn sync_log(db: &DB, watch: &mut LogWatch) -> Result<(), StoreError> {
-    let io = |reason: String| StoreError::Io {
-        action: "sync its log",
-        reason,
-    };
-    let mark = watch
-        .look(memtable_version(db)?)
-        .map_err(|e| io(e.to_string()))?;
-    db.flush_wal(true).map_err(|e| io(e.to_string()))?;
-    if let Some(mark) = mark {
-        watch.keep(mark).map_err(|e| io(e.to_string()))?;
-    }
+/// Syncs the write-ahead log, and raises the mark to the batches that were written before.
+fn sync_log(db: &DB, batches: &Mutex<u64>, mark: &Mark) -> Result<(), StoreError> {
+    let covered = *batches.lock();
+    db.flush_wal(true)
+        .map_err(|e| error_from("sync its log", &e))?;
+    mark.raise(covered);
     Ok(())
-}
-
-/// Returns a counter that increases whenever a table switches memtables. The write-ahead log rolls
-/// over only on such a switch.
-fn memtable_version(db: &DB) -> Result<u64, StoreError> {
-    let mut sum = 0_u64;
-    for table in Table::ALL {
-        let Some(family) = db.cf_handle(table.name()) else {
-            continue;
-        };
-        let version = db.property_int_value_cf(family, "rocksdb.current-super-version-number");
-        sum = sum.saturating_add(
-            version
-                .map_err(|e| error_from("read its version", &e))?
-                .unwrap_or(0),
-        );
-    }
-    Ok(sum)
 }
 
 /// Starts the process-wide flush and compaction threads at low priority. Threads inherit the
@@ -402,10 +414,9 @@ fn start_background_threads() {
 }
 
 fn database_options(memory: RocksMemory) -> Options {
-    let mut options = Options::default();
-    options.create_if_missing(true);
+    let mut options = recovery::options();
     options.create_missing_column_families(true);
-    options.set_wal_recovery_mode(DBRecoveryMode::TolerateCorruptedTailRecords);
+    // A table may still need a log after the tally has been flushed.
     options.set_track_and_verify_wals_in_manifest(true);
     options.set_paranoid_checks(true);
     options.set_db_write_buffer_size(memory.memtable_bytes.saturating_mul(BUSY_TABLES));
@@ -414,11 +425,22 @@ fn database_options(memory: RocksMemory) -> Options {
     );
     options.set_max_open_files(MAX_OPEN_FILES);
     options.set_max_background_jobs(FLUSHING_THREADS + COMPACTION_THREADS);
-    options.set_keep_log_file_num(TEXT_LOGS);
-    options.set_max_log_file_size(TEXT_LOG_BYTES);
-    options.set_log_level(LogLevel::Warn);
-    options.set_stats_dump_period_sec(0);
     options
+}
+
+fn column_families(cache: &Cache, memory: RocksMemory) -> Vec<ColumnFamilyDescriptor> {
+    let mut tally = recovery::options();
+    tally.set_write_buffer_size(TALLY_MEMTABLE_BYTES.min(memory.memtable_bytes));
+
+    let mut families = vec![ColumnFamilyDescriptor::new(
+        DEFAULT_COLUMN_FAMILY_NAME,
+        tally,
+    )];
+    for table in Table::ALL {
+        let options = table_options(table, cache, memory);
+        families.push(ColumnFamilyDescriptor::new(table.name(), options));
+    }
+    families
 }
 
 fn table_options(table: Table, cache: &Cache, memory: RocksMemory) -> Options {
@@ -469,16 +491,4 @@ fn open_error(path: &Path, error: &rocksdb::Error) -> StoreError {
         };
     }
     error_from("open", error)
-}
-
-fn error_from(action: &'static str, error: &rocksdb::Error) -> StoreError {
-    let reason = error.to_string();
-    // RocksDB's C interface reports the subcode of an error only as text.
-    let lowered = reason.to_lowercase();
-    let is_file_missing = lowered.contains("no such file");
-    match error.kind() {
-        ErrorKind::Corruption => StoreError::Corrupt { reason },
-        ErrorKind::IOError if is_file_missing => StoreError::Corrupt { reason },
-        _ => StoreError::Io { action, reason },
-    }
 }

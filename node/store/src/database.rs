@@ -4,18 +4,21 @@ use std::fs;
 use std::io;
 use std::path::{Path, PathBuf};
 
+use mesh30k_consensus::storage::recovery::{self, Mark, Tally};
 use mesh30k_files::if_present;
-use rocksdb::{
-    BlockBasedOptions, DB, DBCompressionType, DBRecoveryMode, LogLevel, Options, WriteBatch,
-};
+use rocksdb::{BlockBasedOptions, DB, DBCompressionType, Options, WriteBatch};
 use serde::{Deserialize, Serialize};
 
 use crate::error::{Damage, StoreError};
-use crate::mark::{Mark, REPAIRING};
-use crate::tally::{self, Tally};
 
 /// The directory of the database, in the data directory.
 pub const DIR: &str = "store";
+/// The store's count of synced writes. It is beside [`DIR`], so that it also shows the loss of that
+/// directory.
+pub const MARK_FILE: &str = "store.synced";
+/// The value of the mark during a repair. No database has that many batches, so an interrupted
+/// repair is repeated.
+pub(crate) const REPAIRING: u64 = u64::MAX;
 const EPOCH_KEY: &[u8] = b"\0epoch";
 /// A memtable grows to this size in steps of [`ARENA_BLOCK_BYTES`], so an idle store needs little
 /// memory.
@@ -38,14 +41,27 @@ pub(crate) struct Description {
     pub(crate) batches: u64,
 }
 
+/// Whether another process may be using a database.
+#[derive(Clone, Copy)]
+pub(crate) enum Access {
+    Shared,
+    Exclusive,
+}
+
+pub(crate) fn mark(path: &Path) -> Mark {
+    Mark(path.with_file_name(MARK_FILE))
+}
+
+pub(crate) fn set_mark(path: &Path, batches: u64) -> Result<(), StoreError> {
+    mark(path)
+        .set(batches)
+        .map_err(|error| StoreError::recovery(path, error))
+}
+
 pub(crate) fn options() -> Result<Options, rocksdb::Error> {
     // Preallocation would take megabytes of disk for an empty store. The bindings have no method
     // for this option.
-    let mut options = Options::default().get_options_from_string("allow_fallocate=false")?;
-    options.create_if_missing(true);
-    options.set_merge_operator_associative("tally", tally::merge);
-    // A power loss can leave anything after the last sync. The mark shows whether more is lost.
-    options.set_wal_recovery_mode(DBRecoveryMode::PointInTime);
+    let mut options = recovery::options().get_options_from_string("allow_fallocate=false")?;
     options.set_write_buffer_size(MEMTABLE_BYTES);
     options.set_arena_block_size(ARENA_BLOCK_BYTES);
     options.set_max_write_buffer_number(MEMTABLES_MAX);
@@ -56,10 +72,6 @@ pub(crate) fn options() -> Result<Options, rocksdb::Error> {
     options.set_max_file_opening_threads(1);
     // One thread flushes and one compacts. All databases of the process share them.
     options.set_max_background_jobs(2);
-    options.set_log_level(LogLevel::Warn);
-    options.set_keep_log_file_num(2);
-    options.set_max_log_file_size(1 << 20);
-    options.set_stats_dump_period_sec(0);
     options.set_stats_persist_period_sec(0);
     // The node reads most values once, when it starts.
     let mut blocks = BlockBasedOptions::default();
@@ -81,36 +93,31 @@ pub(crate) fn open_read_only(path: &Path) -> Result<DB, StoreError> {
     opened.map_err(|error| StoreError::database(path, error))
 }
 
-/// Checks the whole database without changing it, and returns it opened for reading. Returns `None`
-/// if there is none yet.
-pub(crate) fn verify(path: &Path) -> Result<Option<(DB, Description)>, StoreError> {
+/// Checks the whole database, and returns it opened for reading. Returns `None` if there is none
+/// yet.
+pub(crate) fn verify(path: &Path, access: Access) -> Result<Option<(DB, Description)>, StoreError> {
     let damaged = |damage| StoreError::damaged(path, damage);
+    let failed = |error| StoreError::recovery(path, error);
     // A node that is running raises the mark after the database, so they are read in the opposite
     // order.
-    let synced = Mark::beside(path).read()?;
+    let synced = mark(path).read().map_err(failed)?;
     if synced == REPAIRING {
         return Err(damaged(Damage::InterruptedRepair));
     }
-    if let Some(name) = missing_manifest(path).map_err(|error| StoreError::file(path, error))? {
-        let is_new = synced == 0 && !files(path)?.iter().any(|file| is_data(file));
-        return if is_new {
-            Ok(None)
-        } else {
-            Err(damaged(Damage::MissingFile(name)))
-        };
-    }
-    let db = open_read_only(path)?;
-    let tally = read_tally(&db)?;
-    let expected = tally.last.max(synced);
-    if tally.count != expected {
-        return Err(damaged(Damage::LostWrites {
-            found: tally.count,
-            expected,
-        }));
-    }
-    if expected == 0 {
+
+    let options = options().map_err(|error| StoreError::database(path, error))?;
+    let opened = match access {
+        Access::Shared => recovery::verify(path, &options, synced),
+        Access::Exclusive => recovery::recover(path, &options, synced),
+    };
+    let Some(db) = opened.map_err(failed)? else {
+        return Ok(None);
+    };
+    let batches = read_tally(&db)?.last;
+    if batches == 0 {
         return Ok(None);
     }
+
     verify_checksums(&db)?;
     let epoch = db
         .get(EPOCH_KEY)
@@ -122,7 +129,7 @@ pub(crate) fn verify(path: &Path) -> Result<Option<(DB, Description)>, StoreErro
         db,
         Description {
             epoch: Epoch(u64::from_le_bytes(epoch)),
-            batches: expected,
+            batches,
         },
     )))
 }
@@ -138,15 +145,8 @@ pub(crate) fn verify_checksums(db: &DB) -> Result<(), StoreError> {
         .map_err(|error| StoreError::database(db.path(), error))
 }
 
-pub(crate) fn read_tally(db: &DB) -> Result<Tally, StoreError> {
-    match db
-        .get(tally::KEY)
-        .map_err(|error| StoreError::database(db.path(), error))?
-    {
-        Some(bytes) => Tally::decode(&bytes)
-            .ok_or_else(|| StoreError::damaged(db.path(), Damage::MissingDescription)),
-        None => Ok(Tally::default()),
-    }
+fn read_tally(db: &DB) -> Result<Tally, StoreError> {
+    Tally::read(db).map_err(|error| StoreError::recovery(db.path(), error))
 }
 
 /// Gives a database a new epoch, and a tally without gaps. The caller then sets the mark.
@@ -163,14 +163,7 @@ pub(crate) fn begin_epoch(db: &DB) -> Result<Description, StoreError> {
     let batches = earlier.last.saturating_add(1);
     let mut batch = WriteBatch::default();
     batch.put(EPOCH_KEY, epoch.to_le_bytes());
-    batch.put(
-        tally::KEY,
-        Tally {
-            count: batches,
-            last: batches,
-        }
-        .encode(),
-    );
+    Tally::reset(&mut batch, batches);
     db.write(batch)
         .and_then(|()| db.flush_wal(true))
         .map_err(|error| StoreError::database(path, error))?;
@@ -186,12 +179,6 @@ pub(crate) fn has_room(path: &Path) -> Result<bool, StoreError> {
     Ok(disk.f_bavail.saturating_mul(disk.f_frsize) >= ROOM_MIB << 20)
 }
 
-/// Returns whether a file is a table file or a write-ahead log.
-pub(crate) fn is_data(file: &Path) -> bool {
-    file.extension()
-        .is_some_and(|extension| extension == "sst" || extension == "log")
-}
-
 /// Lists the regular files of a directory, which need not exist.
 pub(crate) fn files(dir: &Path) -> Result<Vec<PathBuf>, StoreError> {
     let unreadable = |error| StoreError::file(dir, error);
@@ -205,18 +192,4 @@ pub(crate) fn files(dir: &Path) -> Result<Vec<PathBuf>, StoreError> {
     }
     paths.retain(|path| path.is_file());
     Ok(paths)
-}
-
-/// Returns the name of the file `CURRENT` or of the manifest that it names, if one is missing.
-/// RocksDB would report that as an I/O error, which could also be temporary.
-fn missing_manifest(path: &Path) -> io::Result<Option<String>> {
-    let Some(current) = if_present(fs::read(path.join("CURRENT")))? else {
-        return Ok(Some("CURRENT".to_owned()));
-    };
-    let name = String::from_utf8_lossy(&current).trim_end().to_owned();
-    // RocksDB reports any other content as corruption.
-    let is_name = name
-        .strip_prefix("MANIFEST-")
-        .is_some_and(|number| number.parse::<u64>().is_ok());
-    Ok((is_name && !path.join(&name).try_exists()?).then_some(name))
 }

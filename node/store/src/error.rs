@@ -3,6 +3,7 @@
 use std::io;
 use std::path::{Path, PathBuf};
 
+use mesh30k_consensus::storage;
 use rocksdb::ErrorKind;
 
 /// Why the store cannot be read or written. Each message includes its cause.
@@ -12,6 +13,11 @@ pub enum StoreError {
     Database {
         path: PathBuf,
         error: rocksdb::Error,
+    },
+    #[error("cannot use the store in {}: {error}", path.display())]
+    Recovery {
+        path: PathBuf,
+        error: storage::StoreError,
     },
     #[error("cannot use {}: {error}", path.display())]
     File { path: PathBuf, error: io::Error },
@@ -45,11 +51,9 @@ pub enum StoreError {
 #[derive(Clone, Debug, thiserror::Error)]
 pub enum Damage {
     #[error("{0}")]
-    Corruption(rocksdb::Error),
-    #[error("the file {0} is missing")]
-    MissingFile(String),
-    #[error("it has {found} of its {expected} writes")]
-    LostWrites { found: u64, expected: u64 },
+    Corruption(String),
+    #[error("it has {found} writes instead of {expected}")]
+    UnexpectedWrites { found: u64, expected: u64 },
     #[error("its description is missing")]
     MissingDescription,
     #[error("a repair was interrupted")]
@@ -59,8 +63,20 @@ pub enum Damage {
 impl StoreError {
     pub(crate) fn database(path: &Path, error: rocksdb::Error) -> Self {
         match error.kind() {
-            ErrorKind::Corruption => Self::damaged(path, Damage::Corruption(error)),
+            ErrorKind::Corruption => Self::damaged(path, Damage::Corruption(error.into_string())),
             _ => Self::Database {
+                path: path.to_owned(),
+                error,
+            },
+        }
+    }
+
+    pub(crate) fn recovery(path: &Path, error: storage::StoreError) -> Self {
+        match error {
+            storage::StoreError::Corrupt { reason } => {
+                Self::damaged(path, Damage::Corruption(reason))
+            }
+            error => Self::Recovery {
                 path: path.to_owned(),
                 error,
             },

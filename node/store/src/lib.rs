@@ -6,9 +6,7 @@
 //!
 //! # Damage
 //!
-//! RocksDB cannot tell a truncated write-ahead log or manifest from one whose last write never
-//! happened. So each batch also updates a tally of the batches, and each sync records their number
-//! in a file beside the database. [`Store::open`] compares the two, and verifies all checksums.
+//! [`Store::open`] checks that no synced batch is lost, and verifies all checksums.
 //! After any damage, it keeps what is readable, records the loss, and begins a new [`Epoch`]. The
 //! copy in a backup has a new epoch too.
 //!
@@ -25,16 +23,13 @@ mod batch;
 mod database;
 mod error;
 mod log;
-mod mark;
 mod repair;
 mod store;
-mod tally;
 #[cfg(test)]
 mod tests;
 
 pub use batch::{Batch, Table};
-pub use database::{DIR, Epoch};
+pub use database::{DIR, Epoch, MARK_FILE};
 pub use error::{Damage, StoreError};
 pub use log::{Log, LogReader};
-pub use mark::MARK_FILE;
 pub use store::Store;

@@ -3,12 +3,12 @@
 use std::fs;
 use std::path::Path;
 
+use mesh30k_consensus::storage::recovery;
 use mesh30k_runtime::losses;
 use rocksdb::{DB, IteratorMode};
 
-use crate::database::{self, DIR, Description, ROOM_MIB};
+use crate::database::{self, DIR, Description, REPAIRING, ROOM_MIB};
 use crate::error::{Damage, StoreError};
-use crate::mark::{Mark, REPAIRING};
 
 /// The subdirectory to which RocksDB's repair moves the files that it has replaced.
 const LOST_DIR: &str = "lost";
@@ -23,8 +23,7 @@ pub(crate) fn repair(data_dir: &Path, damage: &Damage) -> Result<(DB, Descriptio
             needed_mib: ROOM_MIB,
         });
     }
-    let mark = Mark::beside(&path);
-    mark.write_durably(REPAIRING)?;
+    database::set_mark(&path, REPAIRING)?;
     let (db, outcome) = match salvage(&path)? {
         Some(db) => (db, "has kept what was readable"),
         None => {
@@ -39,17 +38,14 @@ pub(crate) fn repair(data_dir: &Path, damage: &Damage) -> Result<(DB, Descriptio
          earlier runs are paused"
     );
     losses::record(data_dir, &loss);
-    mark.write_durably(description.batches)?;
+    database::set_mark(&path, description.batches)?;
     Ok((db, description))
 }
 
 /// Rebuilds the manifest from the table files and the write-ahead logs. Returns `None` if nothing
 /// is usable.
 fn salvage(path: &Path) -> Result<Option<DB>, StoreError> {
-    if !database::files(path)?
-        .iter()
-        .any(|file| database::is_data(file))
-    {
+    if !recovery::has_data(path).map_err(|error| StoreError::recovery(path, error))? {
         return Ok(None);
     }
     // RocksDB's repair drops a whole table file for one bad block. This reader keeps that file

@@ -8,17 +8,16 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use mesh30k_consensus::storage::blocking::wait_for_disk;
+use mesh30k_consensus::storage::recovery::Tally;
 use mesh30k_runtime::clock::monotonic_us;
 use parking_lot::{Mutex, MutexGuard, RwLock};
 use rocksdb::{DB, ReadOptions, WriteBatch};
 use serde::de::DeserializeOwned;
 
 use crate::batch::{Batch, Table};
-use crate::database::{self, DIR, Description, Epoch};
+use crate::database::{self, Access, DIR, Description, Epoch};
 use crate::error::{Damage, StoreError};
-use crate::mark::Mark;
 use crate::repair::repair;
-use crate::tally::{self, Tally};
 
 /// A scan reads this many entries at a time, or fewer if they have [`PAGE_BYTES`].
 const PAGE_ENTRIES: usize = 256;
@@ -77,18 +76,18 @@ impl Store {
         let path = data_dir.join(DIR);
         let made = DirBuilder::new().recursive(true).mode(0o700).create(&path);
         made.map_err(|error| StoreError::file(&path, error))?;
-        let (db, description) = match database::verify(&path) {
+        let (db, description) = match database::verify(&path, Access::Exclusive) {
             Ok(Some((reader, description))) => {
                 drop(reader);
                 // This flushes the write-ahead log to a table file, so all batches are durable.
                 let db = database::open(&path)?;
-                Mark::beside(&path).write(description.batches)?;
+                database::mark(&path).raise(description.batches);
                 (db, description)
             }
             Ok(None) => {
                 let db = database::open(&path)?;
                 let description = database::begin_epoch(&db)?;
-                Mark::beside(&path).write_durably(description.batches)?;
+                database::set_mark(&path, description.batches)?;
                 (db, description)
             }
             Err(StoreError::Damaged { damage, .. }) => repair(data_dir, &damage)?,
@@ -101,12 +100,12 @@ impl Store {
     /// `None` if the node has never created its store.
     pub fn open_read_only(data_dir: &Path) -> Result<Option<Self>, StoreError> {
         let path = data_dir.join(DIR);
-        let mut verified = database::verify(&path);
+        let mut verified = database::verify(&path, Access::Shared);
         for _ in 1..READ_ATTEMPTS {
             if verified.is_ok() {
                 break;
             }
-            verified = database::verify(&path);
+            verified = database::verify(&path, Access::Shared);
         }
         Ok(verified?.map(|(db, description)| Self::new(db, description, Health::ReadOnly)))
     }
@@ -148,14 +147,7 @@ impl Store {
     fn write_native(&self, mut native: WriteBatch) -> Result<(), StoreError> {
         let mut writer = self.0.writer()?;
         let number = writer.batches + 1;
-        native.merge(
-            tally::KEY,
-            Tally {
-                count: 1,
-                last: number,
-            }
-            .encode(),
-        );
+        Tally::count(&mut native, number);
         self.0
             .with_db(|db| db.write(native))?
             .map_err(|error| self.0.fail(&mut writer, error))?;
@@ -314,9 +306,7 @@ impl Shared {
         self.with_db(|db| db.flush_wal(true))?
             .map_err(|error| self.fail(&mut self.writer.lock(), error))?;
         *synced = covered;
-        if let Err(error) = Mark::beside(&self.path).write(covered) {
-            tracing::warn!(rate_limited = true, %error, "cannot record how much of the store is on disk");
-        }
+        database::mark(&self.path).raise(covered);
         Ok(())
     }
 
@@ -355,35 +345,28 @@ impl Shared {
     fn reopen(&self, batches: u64) -> Health {
         let mut db = self.db.write();
         *db = None;
-        let checked = database::options()
-            .and_then(|options| DB::open(&options, &self.path))
-            .and_then(|reopened| {
-                let tally = reopened
-                    .get(tally::KEY)?
-                    .and_then(|bytes| Tally::decode(&bytes));
-                Ok((reopened, tally.unwrap_or_default()))
-            });
-        match checked {
-            Ok((reopened, tally)) => {
-                *db = Some(reopened);
-                if tally
-                    != (Tally {
-                        count: batches,
-                        last: batches,
-                    })
-                {
-                    return Health::Damaged(Damage::LostWrites {
-                        found: tally.count,
-                        expected: batches,
-                    });
-                }
+        let reopened = match database::options().and_then(|options| DB::open(&options, &self.path))
+        {
+            Ok(reopened) => db.insert(reopened),
+            Err(error) => {
+                let reopen_at_us = monotonic_us().saturating_add(REOPEN_INTERVAL_US);
+                return Health::Failed {
+                    error,
+                    reopen_at_us,
+                };
+            }
+        };
+
+        match Tally::read(reopened).and_then(|tally| tally.check(batches)) {
+            Ok(found) if found == batches => {
                 tracing::info!("the store accepts writes again");
                 Health::Writable
             }
-            Err(error) => Health::Failed {
-                error,
-                reopen_at_us: monotonic_us().saturating_add(REOPEN_INTERVAL_US),
-            },
+            Ok(found) => Health::Damaged(Damage::UnexpectedWrites {
+                found,
+                expected: batches,
+            }),
+            Err(error) => Health::Damaged(Damage::Corruption(error.to_string())),
         }
     }
 }

@@ -243,7 +243,7 @@ fn loss_of_all_writes_since_a_repair_is_detected() {
 fn deleted_store_and_interrupted_repair_are_reported() {
     let harms: [fn(&Path); 2] = [
         |dir| fs::remove_dir_all(dir.join(DIR)).unwrap(),
-        |dir| fs::write(dir.join(MARK_FILE), mark::REPAIRING.to_le_bytes()).unwrap(),
+        |dir| database::set_mark(&dir.join(DIR), database::REPAIRING).unwrap(),
     ];
     for harm in harms {
         let dir = scratch();

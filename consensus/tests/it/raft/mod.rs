@@ -4,10 +4,10 @@
 mod backpressure;
 mod byzantine;
 mod corruption;
+#[cfg(feature = "rocksdb")]
+mod crash_recovery;
 mod frames;
 mod keys;
-#[cfg(feature = "rocksdb")]
-mod newest_log;
 mod paused;
 mod read_only;
 #[cfg(feature = "rocksdb")]

@@ -301,7 +301,8 @@ mod rocks {
         rx.recv().unwrap().unwrap();
         assert!(is_whole(&store));
         drop(store);
-        for name in ["CURRENT", "MANIFEST-", ".sst", ".log"] {
+        // The logs come first, because they are empty once the database has been opened again.
+        for name in [".log", "CURRENT", "MANIFEST-", ".sst"] {
             let taken = files(folder.path(), name);
             assert!(!taken.is_empty(), "there is no {name}");
             let to = |path: &PathBuf| aside.path().join(path.file_name().unwrap());

@@ -1,5 +1,4 @@
-//! Tests of damage to the newest write-ahead log (WAL). Opening the database fails if that WAL is
-//! missing or empty. It succeeds if the WAL is only truncated after the last durable write.
+//! Opening a database drops a torn tail, and fails if a durable write is lost.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -12,9 +11,19 @@ use mesh30k_consensus::storage::{
 use rand::{Rng, RngCore, SeedableRng};
 use rand_chacha::ChaCha8Rng;
 
-const NOTE: &str = "NEWEST-LOG";
+const NOTE: &str = "SYNCED";
+const SECTOR_BYTES: usize = 512;
+/// No log record crosses the end of a block.
+const BLOCK_BYTES: usize = 32 << 10;
 const RUNS: usize = 6;
 const WRITES: u32 = 40;
+
+/// Returns a temporary directory, in memory if possible, because these tests sync very often.
+fn scratch() -> tempfile::TempDir {
+    tempfile::tempdir_in("/dev/shm")
+        .or_else(|_| tempfile::tempdir())
+        .unwrap()
+}
 
 fn open(folder: &Path) -> Result<RocksStore, StoreError> {
     let memory = RocksMemory {
@@ -55,7 +64,7 @@ fn logs(folder: &Path) -> Vec<PathBuf> {
 /// Copies the database directory to simulate killing the process at this moment.
 fn killed(folder: &Path) -> tempfile::TempDir {
     loop {
-        let copy = tempfile::tempdir().unwrap();
+        let copy = scratch();
         let before = contents(folder);
         let to = |path: &PathBuf| copy.path().join(path.file_name().unwrap());
         let is_whole = before.keys().all(|path| fs::copy(path, to(path)).is_ok());
@@ -68,7 +77,7 @@ fn killed(folder: &Path) -> tempfile::TempDir {
 
 /// Creates a database with two live WALs and a durable write in the second.
 fn with_two_logs() -> tempfile::TempDir {
-    let folder = tempfile::tempdir().unwrap();
+    let folder = scratch();
     let store = open(folder.path()).unwrap();
     write(&store, Table::Misc, 0, vec![7], true);
     for key in 0.. {
@@ -109,9 +118,8 @@ fn lost_newest_wal_fails_open_without_modifying_files() {
         );
 
         let refused = open(folder.path()).map(|_| ()).expect_err(how);
-        let name = newest.file_name().unwrap().to_str().unwrap();
         assert!(
-            matches!(&refused, StoreError::Corrupt { reason } if reason.contains(name)),
+            matches!(&refused, StoreError::Corrupt { reason } if reason.contains("writes")),
             "{how}: {refused}"
         );
         assert_eq!(contents(folder.path()), before, "{how}");
@@ -124,13 +132,90 @@ fn lost_newest_wal_fails_open_without_modifying_files() {
     );
 }
 
-/// Each run ends with either a clean shutdown or a simulated kill. A kill truncates the WAL at a
-/// random point after the last durable write.
+/// Damages a log from byte `synced` on, as a power loss can: the file has any length, and each
+/// sector has arrived, reads as zeros, or has old content.
+fn tear(log: &Path, synced: usize, rng: &mut ChaCha8Rng) {
+    let mut bytes = fs::read(log).unwrap();
+    bytes.truncate(rng.random_range(synced..=bytes.len()));
+    let head_bytes = synced.next_multiple_of(SECTOR_BYTES).min(bytes.len()) - synced;
+    let (head, rest) = bytes[synced..].split_at_mut(head_bytes);
+    for sector in [head].into_iter().chain(rest.chunks_mut(SECTOR_BYTES)) {
+        match rng.random_range(0..10) {
+            0 => sector.fill(0),
+            1 => rng.fill_bytes(sector),
+            _ => {}
+        }
+    }
+    fs::write(log, bytes).unwrap();
+}
+
+/// Appends a record to the manifest, of which only the first sector arrives.
+fn tear_manifest(folder: &Path) {
+    let current = fs::read_to_string(folder.join("CURRENT")).unwrap();
+    let manifest = folder.join(current.trim_end());
+    let mut bytes = fs::read(&manifest).unwrap();
+    let start = bytes.len();
+    // A checksum, a length of two sectors, and the type of a whole record.
+    bytes.extend([1, 2, 3, 4, 0, 4, 1]);
+    let end = bytes.len() + 2 * SECTOR_BYTES;
+    bytes.resize(bytes.len().next_multiple_of(SECTOR_BYTES), 7);
+    bytes.resize(end, 0);
+    if start / BLOCK_BYTES == end / BLOCK_BYTES {
+        fs::write(manifest, bytes).unwrap();
+    }
+}
+
+#[test]
+fn damage_to_any_file_is_harmless_or_detected() {
+    let mut rng = ChaCha8Rng::seed_from_u64(0);
+    let folder = scratch();
+    let table_of = |key: u32| Table::ALL[key as usize % Table::ALL.len()];
+    let store = open(folder.path()).unwrap();
+    for key in 0..4 * WRITES {
+        write(&store, table_of(key), key, vec![7; 3_000], true);
+    }
+    drop(store);
+
+    for (file, size) in contents(folder.path())
+        .into_iter()
+        .filter(|(_, size)| *size > 0)
+    {
+        let name = file.file_name().unwrap();
+        // Only in a log or a manifest does the effect depend on the place.
+        let is_log = file.extension().is_some_and(|end| end == "log")
+            || name.to_str().unwrap().starts_with("MANIFEST");
+        for trial in 0..if is_log { 12 } else { 1 } {
+            let mut bytes = fs::read(&file).unwrap();
+            let at = rng.random_range(0..size) as usize;
+            match trial % 3 {
+                0 => bytes[at] ^= 1,
+                1 => bytes.truncate(at),
+                _ => bytes[at..].fill(0),
+            }
+            let copy = killed(folder.path());
+            fs::write(copy.path().join(name), &bytes).unwrap();
+
+            let case = format!("{name:?}, trial {trial}, byte {at} of {size}");
+            let Ok(store) = open(copy.path()) else {
+                assert_ne!(name, NOTE);
+                assert!(fs::read(copy.path().join(name)).unwrap() == bytes, "{case}");
+                continue;
+            };
+            for key in 0..4 * WRITES {
+                if let Ok(value) = store.get(table_of(key), &key.to_be_bytes()) {
+                    assert!(value == Some(vec![7; 3_000]), "{case}: key {key} is lost");
+                }
+            }
+        }
+    }
+}
+
+/// Each run ends with a clean shutdown, or with a power loss that tears the logs.
 #[test]
 fn durable_writes_survive_torn_wal_tail() {
     for seed in 0..4 {
         let mut rng = ChaCha8Rng::seed_from_u64(seed);
-        let mut folder = tempfile::tempdir().unwrap();
+        let mut folder = scratch();
         let mut durable = BTreeMap::new();
         for life in 0..RUNS {
             let store = open(folder.path())
@@ -167,12 +252,10 @@ fn durable_writes_survive_torn_wal_tail() {
             } else {
                 0
             };
-            let torn = fs::OpenOptions::new()
-                .write(true)
-                .open(&newest_left)
-                .unwrap();
-            torn.set_len(rng.random_range(at_least..=torn.metadata().unwrap().len()))
-                .unwrap();
+            tear(&newest_left, at_least as usize, &mut rng);
+            if rng.random_bool(0.5) {
+                tear_manifest(left.path());
+            }
             drop(store);
             folder = left;
         }
@@ -181,7 +264,7 @@ fn durable_writes_survive_torn_wal_tail() {
 
 #[test]
 fn image_of_open_database_has_all_earlier_writes() {
-    let home = tempfile::tempdir().unwrap();
+    let home = scratch();
     let folder = home.path().join("db");
     let store = open(&folder).unwrap();
     for key in 0..WRITES {
@@ -202,7 +285,7 @@ fn image_of_open_database_has_all_earlier_writes() {
 
 #[test]
 fn truncated_blob_file_is_refused() {
-    let home = tempfile::tempdir().unwrap();
+    let home = scratch();
     write(
         &open(home.path()).unwrap(),
         Table::RaftLog,

@@ -1,0 +1,148 @@
+//! Crash recovery of a RocksDB database. The ledger's database and the node's store both use it.
+//!
+//! A power loss can leave anything after the last sync of a log. That *torn tail* was never
+//! acknowledged, and must be dropped. RocksDB's point-in-time recovery does so, but it cannot tell
+//! a torn tail from damage to synced data. Two records show the difference, and neither costs a
+//! sync:
+//!
+//! - The [`Tally`] is part of each batch. It shows how many batches the database has, and whether
+//!   one in the middle is missing.
+//! - The [`Mark`] is a file with the number of batches that were synced.
+//!
+//! Opening a database for writing deletes the logs that it could not read, so call [`recover`]
+//! first.
+
+mod mark;
+mod tally;
+
+use std::fs::{self, File};
+use std::io;
+use std::path::{Path, PathBuf};
+
+use rocksdb::{DB, DBRecoveryMode, ErrorKind, LogLevel, Options};
+
+pub use mark::Mark;
+pub use tally::Tally;
+
+use crate::storage::StoreError;
+
+/// The smallest unit that a disk writes atomically.
+const SECTOR_BYTES: usize = 512;
+/// Number of RocksDB info log files to keep.
+const TEXT_LOGS: usize = 2;
+const TEXT_LOG_BYTES: usize = 1 << 20;
+
+/// Returns the options that all databases share. They also apply to the default column family,
+/// which holds the tally.
+pub fn options() -> Options {
+    let mut options = Options::default();
+    options.create_if_missing(true);
+    options.set_wal_recovery_mode(DBRecoveryMode::PointInTime);
+    options.set_merge_operator_associative("tally", tally::merge);
+    options.set_log_level(LogLevel::Warn);
+    options.set_keep_log_file_num(TEXT_LOGS);
+    options.set_max_log_file_size(TEXT_LOG_BYTES);
+    options.set_stats_dump_period_sec(0);
+    options
+}
+
+/// Checks that a database has its first `synced` batches and no gap, without changing a file.
+/// Returns its default column family for reading, or `None` if there is no database yet.
+///
+/// # Errors
+/// Returns [`StoreError::Corrupt`] if the database is damaged.
+pub fn verify(path: &Path, options: &Options, synced: u64) -> Result<Option<DB>, StoreError> {
+    // Without this file, RocksDB would create an empty database over the existing one.
+    let current = path.join("CURRENT");
+    if !current.try_exists().map_err(unreadable)? {
+        if synced == 0 && !has_data(path)? {
+            return Ok(None);
+        }
+        return Err(StoreError::Corrupt {
+            reason: "the file CURRENT is missing".to_owned(),
+        });
+    }
+
+    let db = DB::open_for_read_only(options, path, false).map_err(|e| error_from("open", &e))?;
+    Tally::read(&db)?.check(synced)?;
+    Ok(Some(db))
+}
+
+/// Like [`verify`], but also drops a torn tail of the manifest. The database must not be in use.
+///
+/// RocksDB accepts a manifest whose last record is short, but not one whose last record ends in
+/// unwritten sectors. So this removes their zeros, and puts them back if that does not help.
+pub fn recover(path: &Path, options: &Options, synced: u64) -> Result<Option<DB>, StoreError> {
+    let damage = match verify(path, options, synced) {
+        Err(damage @ StoreError::Corrupt { .. }) => damage,
+        verified => return verified,
+    };
+    let Ok((manifest, content)) = read_manifest(path) else {
+        return Err(damage);
+    };
+    let zeros = content.iter().rev().take_while(|byte| **byte == 0).count();
+    let written_bytes = content.len() - zeros;
+    if written_bytes.next_multiple_of(SECTOR_BYTES) >= content.len() {
+        return Err(damage);
+    }
+
+    tracing::info!(manifest = %manifest.display(), zeros, "dropping a torn tail");
+    resize(&manifest, written_bytes)?;
+    let verified = verify(path, options, synced);
+    if verified.is_err() {
+        resize(&manifest, content.len())?;
+    }
+    verified
+}
+
+/// Returns whether a directory has a table file or a write-ahead log. It need not exist.
+pub fn has_data(path: &Path) -> Result<bool, StoreError> {
+    let entries = match fs::read_dir(path) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(false),
+        entries => entries.map_err(unreadable)?,
+    };
+    for entry in entries {
+        let file = entry.map_err(unreadable)?.path();
+        if file
+            .extension()
+            .is_some_and(|it| it == "sst" || it == "log")
+        {
+            return Ok(true);
+        }
+    }
+    Ok(false)
+}
+
+fn read_manifest(path: &Path) -> io::Result<(PathBuf, Vec<u8>)> {
+    let manifest = path.join(fs::read_to_string(path.join("CURRENT"))?.trim_end());
+    let content = fs::read(&manifest)?;
+    Ok((manifest, content))
+}
+
+fn resize(manifest: &Path, bytes: usize) -> Result<(), StoreError> {
+    let opened = File::options().write(true).open(manifest);
+    let resized = opened.and_then(|file| file.set_len(bytes as u64));
+    resized.map_err(|error| StoreError::Io {
+        action: "repair its manifest",
+        reason: error.to_string(),
+    })
+}
+
+pub(super) fn unreadable(error: io::Error) -> StoreError {
+    StoreError::Io {
+        action: "read its files",
+        reason: error.to_string(),
+    }
+}
+
+pub(super) fn error_from(action: &'static str, error: &rocksdb::Error) -> StoreError {
+    let reason = error.to_string();
+    // RocksDB's C interface reports the subcode of an error only as text.
+    let lowered = reason.to_lowercase();
+    let is_file_missing = lowered.contains("no such file");
+    match error.kind() {
+        ErrorKind::Corruption => StoreError::Corrupt { reason },
+        ErrorKind::IOError if is_file_missing => StoreError::Corrupt { reason },
+        _ => StoreError::Io { action, reason },
+    }
+}
