@@ -330,6 +330,15 @@ impl<F: SignFile> SignLog<F> {
     /// only after this returns `Ok`. After a failed write, the log refuses to sign until it is
     /// reopened.
     pub fn record(&mut self, key: VoteKey, vote: Hash) -> Result<Recorded, SignLogError> {
+        let recorded = self.check(key, vote)?;
+        if recorded == Recorded::New {
+            self.write(Entry::Vote { key, vote })?;
+        }
+        Ok(recorded)
+    }
+
+    /// Returns what [`Self::record`] would, without writing.
+    pub fn check(&self, key: VoteKey, vote: Hash) -> Result<Recorded, SignLogError> {
         if self.poisoned {
             return Err(SignLogError::Poisoned);
         }
@@ -343,19 +352,15 @@ impl<F: SignFile> SignLog<F> {
             });
         }
         match (self.votes.get(&key), self.last(key.phase)) {
-            (Some(recorded), _) if *recorded == vote => return Ok(Recorded::Again),
-            (Some(&recorded), _) => {
-                return Err(SignLogError::Different {
-                    key,
-                    recorded,
-                    asked: vote,
-                });
-            }
-            (None, Some(last)) if last > key => return Err(SignLogError::OutOfOrder { key, last }),
-            (None, _) => {}
+            (Some(recorded), _) if *recorded == vote => Ok(Recorded::Again),
+            (Some(&recorded), _) => Err(SignLogError::Different {
+                key,
+                recorded,
+                asked: vote,
+            }),
+            (None, Some(last)) if last > key => Err(SignLogError::OutOfOrder { key, last }),
+            (None, _) => Ok(Recorded::New),
         }
-        self.write(Entry::Vote { key, vote })?;
-        Ok(Recorded::New)
     }
 
     /// Durably records that this process will sign block headers in a Raft term. Headers may be

@@ -53,6 +53,8 @@ pub(super) struct Epochs {
     /// The node's data directory.
     pub(super) dir: PathBuf,
     pub(super) sign_log: PathBuf,
+    /// Whether the node was fenced when its current role began.
+    pub(super) was_fenced: bool,
     pub(super) snapshot_after_blocks: u64,
     pub(super) peers: Peers,
     pub(super) control: Control,
@@ -274,6 +276,13 @@ impl Epochs {
         let round = epochal.round;
         let validators = epochal.validators.len();
         let is_fenced = self.ledger.reader().store().fence()?.is_some();
+        if self.was_fenced && !is_fenced {
+            // A fence ends with a new key or a new round, and the old votes bind neither.
+            let store = self.ledger.reader().store();
+            tokio::task::block_in_place(|| database::retire_sign_log(store, &self.sign_log))
+                .unwrap_or_else(|error| super::stop_process(&error));
+        }
+        self.was_fenced = is_fenced;
         if is_fenced {
             let advice = self
                 .ledger

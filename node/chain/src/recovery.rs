@@ -9,15 +9,17 @@ use std::sync::Arc;
 pub use mesh30k_chain_core::{Restart, SignedRestart, SignedStatement};
 
 use mesh30k_chain_core::{
-    ApplyRestartError, RestartRefused, StatementError, apply_restart, make_statement,
+    ApplyRestartError, RestartRefused, StatementError, apply_restart, check_restart,
+    check_statement, make_statement, needs_new_chain, statements_needed,
 };
 use mesh30k_config::Config;
-use mesh30k_consensus::finality::{FinalTip, HaltReport};
+use mesh30k_consensus::finality::{FinalTip, HaltReport, SignLog};
 use mesh30k_consensus::group::GroupId;
 use mesh30k_consensus::raft::{Durability, LogError, RaftLog};
 use mesh30k_consensus::storage::StoreError;
 use mesh30k_keys::identity::{IdentityError, NodeIdentity};
 use mesh30k_ledger::finality::ValidatorSet;
+use mesh30k_ledger::keys::SecretKey;
 use mesh30k_ledger::query;
 use mesh30k_ledger::state::StateError;
 use mesh30k_ledger::types::{NodeId, TimeMs};
@@ -104,6 +106,23 @@ impl Stopped {
     }
 }
 
+/// Fails if [`state`] would, without making a statement. Returns how many statements a recovery
+/// needs.
+pub fn check(config: &Config) -> Result<usize, RecoveryError> {
+    let stopped = Stopped::open_public(config)?;
+    let Voter {
+        me, log, sign_log, ..
+    } = open_voter(&stopped)?;
+    check_statement(
+        &stopped.store,
+        &log,
+        &sign_log,
+        me,
+        TimeMs(clock::wall_ms()),
+    )?;
+    Ok(statements_needed(&query::validator_set(&stopped.store)?))
+}
+
 /// Creates this validator's recovery statement: a signed record of its last blocks and votes in the
 /// current round. The validator never votes in that round again.
 ///
@@ -112,6 +131,34 @@ impl Stopped {
 /// used.
 pub fn state(config: &Config) -> Result<SignedStatement, RecoveryError> {
     let stopped = Stopped::open_public(config)?;
+    let Voter {
+        me,
+        key,
+        log,
+        mut sign_log,
+    } = open_voter(&stopped)?;
+    let now = TimeMs(clock::wall_ms());
+    let statement = make_statement(&stopped.store, &log, &mut sign_log, me, &key, now)?;
+    stopped.sync()?;
+    Ok(statement)
+}
+
+/// What a stopped validator needs for a statement.
+struct Voter {
+    me: NodeId,
+    key: SecretKey,
+    log: RaftLog,
+    sign_log: SignLog,
+}
+
+fn open_voter(stopped: &Stopped) -> Result<Voter, RecoveryError> {
+    if let Some(report) = stopped.halted()?
+        && needs_new_chain(Some(report.cause))
+    {
+        let base = report.final_height;
+        return Err(ApplyRestartError::NewChain { base }.into());
+    }
+
     let key = NodeIdentity::load(&stopped.data.keys())?.validator();
     let store = &stopped.store;
     let epoch = query::epoch(store)?;
@@ -123,9 +170,8 @@ pub fn state(config: &Config) -> Result<SignedStatement, RecoveryError> {
         .find(|seat| seat.key == key.public())
         .map(|seat| seat.node);
     let me = own.ok_or(RecoveryError::NoValidator { epoch: epoch.0 })?;
-    // A fenced validator has forgotten its votes, which may have made a block final together with
-    // other validators'.
-    if store.fence()?.is_some() && seats.len() > 1 {
+    // Its forgotten votes may have made a block final, together with those of other validators.
+    if store.fence()?.is_some() && !store.has_signed()? && seats.len() > 1 {
         return Err(RecoveryError::NoSignLog);
     }
     let log = RaftLog::open(
@@ -135,17 +181,13 @@ pub fn state(config: &Config) -> Result<SignedStatement, RecoveryError> {
     )?;
     let tip = store.final_tip()?.ok_or(StatementError::NothingFinal)?;
     let sign_log = open_sign_log(&stopped.data.sign_log(), store, me, &key, &tip)?;
-    let mut sign_log = sign_log.map_err(|_| RecoveryError::NoSignLog)?;
-    let statement = make_statement(
-        store,
-        &log,
-        &mut sign_log,
+    let sign_log = sign_log.map_err(|_| RecoveryError::NoSignLog)?;
+    Ok(Voter {
         me,
-        &key,
-        TimeMs(clock::wall_ms()),
-    )?;
-    stopped.sync()?;
-    Ok(statement)
+        key,
+        log,
+        sign_log,
+    })
 }
 
 /// Builds a restart command from validators' statements. The command has no effect until the
@@ -194,7 +236,11 @@ pub fn order(
         at,
         valid_until,
     )?;
-    Ok(SignedRestart::unsigned(store, command)?)
+
+    let unsigned = SignedRestart::unsigned(store, command)?;
+    let cause = stopped.halted()?.map(|report| report.cause);
+    check_restart(store, &unsigned, cause, TimeMs(clock::wall_ms()))?;
+    Ok(unsigned)
 }
 
 /// Applies a signed restart command, and renames the halt report if there is one.

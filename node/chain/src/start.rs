@@ -213,6 +213,7 @@ pub fn start(parts: LedgerParts<'_>) -> Result<LedgerService, LedgerStartError> 
         account_key: identity.account(),
         dir,
         sign_log,
+        was_fenced: false,
         snapshot_after_blocks: settings.snapshot_after_blocks,
         peers,
         control,

@@ -56,7 +56,7 @@ enum Step {
     /// blocks.
     ///
     /// After this step, the validator never votes again in the chain's current round. Recovery
-    /// starts a new round.
+    /// starts a new round. So first check with --dry-run that enough validators can take part.
     #[command(
         after_help = "Example: mesh30k node recover state --config node.toml --out node-1.json"
     )]
@@ -64,8 +64,11 @@ enum Step {
         #[command(flatten)]
         node: NodeArgs,
         /// Output file, which must not exist yet.
-        #[arg(long, short, value_name = "FILE")]
-        out: PathBuf,
+        #[arg(long, short, value_name = "FILE", required_unless_present = "dry_run")]
+        out: Option<PathBuf>,
+        /// Only check that this validator can make a statement.
+        #[arg(long, conflicts_with = "out")]
+        dry_run: bool,
     },
     /// Step 2: build the recovery command from the validators' statements.
     #[command(
@@ -126,7 +129,21 @@ pub(crate) struct OrderArgs {
 impl Step {
     fn run(self, session: &Session) -> Result<Output> {
         match self {
-            Self::State { node, out: path } => {
+            Self::State {
+                node, out: None, ..
+            } => {
+                let needed = recovery::check(&node.read()?)?;
+                let mut out = Output::new(&json!({ "statements_needed": needed }));
+                out.line(format!(
+                    "this validator can make a statement; a recovery needs {needed}"
+                ));
+                Ok(out)
+            }
+            Self::State {
+                node,
+                out: Some(path),
+                ..
+            } => {
                 check_new(&path)?;
                 let statement = recovery::state(&node.read()?)?;
                 create(&path, &serde_json::to_string_pretty(&statement)?)?;
@@ -213,6 +230,7 @@ impl OrderArgs {
 
 fn sign(session: &Session, file: &Path, key: &str) -> Result<Output> {
     let mut signed: SignedRestart = read(file)?;
+    let operators = signed.signers(TimeMs(wall_ms()))?.clone();
     for line in describe(&signed.command) {
         announce(line);
     }
@@ -220,7 +238,7 @@ fn sign(session: &Session, file: &Path, key: &str) -> Result<Output> {
     let is_node_operator = || {
         session
             .public(NODE_KEY)
-            .is_ok_and(|own| signed.operators.operators.keys.contains(&own))
+            .is_ok_and(|own| operators.keys.contains(&own))
     };
     let key = if key == OPERATOR_KEY && !session.is_stored(key) && is_node_operator() {
         NODE_KEY
@@ -228,6 +246,10 @@ fn sign(session: &Session, file: &Path, key: &str) -> Result<Output> {
         key
     };
     let secret = session.unlock(key)?;
+    if !operators.keys.contains(&secret.public()) {
+        let base = signed.command.base.height;
+        bail!("{key} is not an operator's key at block {base}; name one with --key");
+    }
     if signed
         .signatures
         .iter()

@@ -3,6 +3,11 @@
 //! After a restore or the loss of a file, a node does not know what it has signed. It follows the
 //! chain as an observer until it can sign in a way that cannot conflict with any earlier vote: with
 //! a new key, or in a new round.
+//!
+//! An intact sign-log does not end the fence. It keeps its owner from voting for two blocks, but a
+//! lost database also held the Raft vote, the Raft log and the stances of the agreement. Without
+//! them, the node could elect a second leader in a term, or one that lacks ordered blocks. The
+//! sign-log does allow a [recovery statement](crate::check_statement), which leads to a new round.
 
 use borsh::{BorshDeserialize, BorshSerialize};
 use mesh30k_ledger::types::{Height, NetworkKind, TimeMs};

@@ -98,8 +98,8 @@ pub use offers::{ASKED_MAX, GATHER_MS, NextStep, Offer, Offers, RETRY_MS, TRIES_
 pub use order::order;
 pub use rebroadcast_timer::RebroadcastTimer;
 pub use recovery::{
-    ApplyRestartError, RecoverAloneError, StatementError, apply_restart, is_sole_authority,
-    make_statement, recover_alone,
+    ApplyRestartError, RecoverAloneError, StatementError, apply_restart, check_restart,
+    check_statement, is_sole_authority, make_statement, recover_alone,
 };
 pub use recovery_follower::{
     ApplySetChangeError, RecoveryFollower, ValidatorSetProof, ValidatorSetProofError,
@@ -107,6 +107,7 @@ pub use recovery_follower::{
 pub use resend_schedule::{Recipients, ResendSchedule};
 pub use restart::{
     Restart, RestartContext, RestartRefused, SignedRestart, SignedStatement, Statement, TailBlock,
+    needs_new_chain, statements_needed,
 };
 pub use share::Share;
 pub use signature_cache::SignatureCache;

@@ -301,28 +301,46 @@ impl SignedRestart {
         &self,
         node: &RestartContext<'_>,
     ) -> Result<Vec<(Block, Certificate)>, RestartRefused> {
-        let order = &self.command;
-        if order.context != *node.context {
+        if self.command.context != *node.context {
             return Err(RestartRefused::OtherChain {
-                found: order.context.chain,
+                found: self.command.context.chain,
                 own: node.context.chain,
             });
         }
-        if order.valid_until < node.now {
-            return Err(RestartRefused::Expired {
-                valid_until: order.valid_until,
-                now: node.now,
-            });
-        }
-        let unproven = RestartRefused::UnprovenOperators {
-            base: order.base.height,
-        };
-        let operators = self.operators.verify(&order.base).ok_or(unproven)?;
+        let operators = self.signers(node.now)?;
         let valid = self.valid(operators).len();
         let threshold = operators.threshold;
         if valid < usize::from(threshold.max(1)) {
             return Err(RestartRefused::TooFewOperators { valid, threshold });
         }
+        self.check_content(node)
+    }
+
+    /// Returns the operators who may sign. This check needs no node.
+    ///
+    /// # Errors
+    /// Fails if the command has expired, or does not prove its operators.
+    pub fn signers(&self, now: TimeMs) -> Result<&Operators, RestartRefused> {
+        let Restart {
+            valid_until, base, ..
+        } = &self.command;
+        if *valid_until < now {
+            return Err(RestartRefused::Expired {
+                valid_until: *valid_until,
+                now,
+            });
+        }
+        self.operators
+            .verify(base)
+            .ok_or(RestartRefused::UnprovenOperators { base: base.height })
+    }
+
+    /// The part of [`Self::check`] that needs no signature of an operator.
+    pub(crate) fn check_content(
+        &self,
+        node: &RestartContext<'_>,
+    ) -> Result<Vec<(Block, Certificate)>, RestartRefused> {
+        let order = &self.command;
         let height = order.base.height;
         order
             .base
@@ -501,11 +519,12 @@ fn results(kept: &[(Block, Certificate)]) -> Vec<BlockResult> {
 
 /// Returns the minimum number of statements. A validator stops voting once it signs a statement.
 /// With this many statements, the remaining validators cannot form a quorum.
-fn statements_needed(validators: &ValidatorSet) -> usize {
+pub fn statements_needed(validators: &ValidatorSet) -> usize {
     (validators.len() + 1).saturating_sub(validators.quorum())
 }
 
-const fn needs_new_chain(halted: Option<HaltCause>) -> bool {
+/// Returns whether no restart can continue the chain after this halt.
+pub const fn needs_new_chain(halted: Option<HaltCause>) -> bool {
     matches!(
         halted,
         Some(HaltCause::ConflictingFinals | HaltCause::TooManyOffenders)

@@ -53,28 +53,46 @@ pub(super) fn verify(kv: &Arc<dyn KvStore>) -> Result<Option<Height>, StoreError
     Ok(Some(height))
 }
 
+/// Returns the sign-log, unless it is missing, damaged, or lacks a vote that the database shows.
+pub(super) fn intact_sign_log(
+    store: &LedgerStore,
+    path: &Path,
+    identity: &NodeIdentity,
+) -> Result<Option<SignLog>, DatabaseError> {
+    if !path.try_exists()? {
+        return Ok(None);
+    }
+
+    let mut expected = SignLogExpectation::Existing { at_least: None };
+    if store.has_signed()?
+        && let Some(tip) = store.final_tip()?
+        && let Some(me) = query::node_of_account(store, &account_of(identity))?
+    {
+        expected = store.expected_sign_log(me, &tip)?;
+    }
+    match SignLog::open(path, identity.validator().public(), expected) {
+        Ok(log) => Ok(Some(log)),
+        Err(error @ (SignLogError::File(_) | SignLogError::Io(_))) => Err(error.into()),
+        Err(error) => {
+            tracing::debug!(%error, "the sign-log is not intact");
+            Ok(None)
+        }
+    }
+}
+
 /// Returns what this node has forgotten, if its sign-log is damaged or has votes for blocks that
 /// the database lacks.
 pub(super) fn needed_fence(
     kv: &Arc<dyn KvStore>,
     sign_log: &Path,
-    identity: &NodeIdentity,
+    intact: Option<&SignLog>,
 ) -> Result<Option<Fence>, DatabaseError> {
     let store = LedgerStore::new(Arc::clone(kv));
     if !query::is_initialized(&store)? || !(store.has_signed()? || sign_log.try_exists()?) {
         return Ok(None);
     }
-    let expected = match (
-        query::node_of_account(&store, &account_of(identity))?,
-        store.final_tip()?,
-    ) {
-        (Some(me), Some(tip)) => store.expected_sign_log(me, &tip)?,
-        _ => SignLogExpectation::Existing { at_least: None },
-    };
-    let log = match SignLog::open(sign_log, identity.validator().public(), expected) {
-        Ok(log) => log,
-        Err(error @ (SignLogError::File(_) | SignLogError::Io(_))) => return Err(error.into()),
-        Err(_) => return Ok(Some(Fence::Votes)),
+    let Some(log) = intact else {
+        return Ok(Some(Fence::Votes));
     };
     let epoch = query::epoch(&store)?;
     let tip = query::tip(&store)?;

@@ -17,3 +17,4 @@ pub(crate) use copy::keep_current;
 pub use error::DatabaseError;
 pub use image::LedgerImage;
 pub use opening::open;
+pub(crate) use opening::retire_sign_log;

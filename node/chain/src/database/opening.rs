@@ -11,7 +11,7 @@ use mesh30k_files::if_present;
 use mesh30k_keys::identity::NodeIdentity;
 use mesh30k_ledger::genesis::Genesis;
 use mesh30k_ledger::query;
-use mesh30k_ledger::types::{Height, NetworkKind};
+use mesh30k_ledger::types::{Epoch, Height, NetworkKind};
 use mesh30k_runtime::losses;
 use mesh30k_runtime::supervise::end_process;
 
@@ -31,21 +31,35 @@ pub fn open(
     let store = LedgerStore::new(Arc::clone(&kv));
     // The stored fence now records what the marker said.
     if_present(fs::remove_file(data.path().join(ONLY_MEMBER_MARKER)))?;
-    let fence = match store.fence()? {
-        Some(fence) => fence,
-        None => {
-            let Some(fence) = inspect::needed_fence(&kv, &data.sign_log(), identity)? else {
-                return Ok(kv);
-            };
-            report(data, &store, fence)?;
-            fence
-        }
+
+    let sign_log = inspect::intact_sign_log(&store, &data.sign_log(), identity)?;
+    if store.fence()?.is_none() {
+        let Some(fence) = inspect::needed_fence(&kv, &data.sign_log(), sign_log.as_ref())? else {
+            return Ok(kv);
+        };
+        report(data, &store, fence)?;
+        store.set_fence(Some(fence))?;
+    }
+
+    let epoch = if query::is_initialized(&store)? {
+        query::epoch(&store)?
+    } else {
+        Epoch(0)
     };
-    // This also tells the database that the next sign-log is a new one.
-    store.set_fence(Some(fence))?;
-    copy::sync(&store)?;
-    if_present(fs::remove_file(data.sign_log()))?;
+    match sign_log {
+        // A rebuilt database does not know of the log. One that refuses to sign lacks some votes.
+        Some(log) if log.refused() < Some(epoch) => store.mark_signed()?,
+        _ => retire_sign_log(&store, &data.sign_log())?,
+    }
     Ok(kv)
+}
+
+/// Renames a sign-log that is damaged, or whose key or round this node has given up. Blocks.
+pub(crate) fn retire_sign_log(store: &LedgerStore, path: &Path) -> Result<(), DatabaseError> {
+    store.forget_signed()?;
+    copy::sync(store)?;
+    if_present(fs::rename(path, path.with_extension("retired")))?;
+    Ok(())
 }
 
 fn report(data: &DataDir, store: &LedgerStore, fence: Fence) -> Result<(), DatabaseError> {

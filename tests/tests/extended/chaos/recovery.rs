@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use mesh30k_ledger::types::{Hash, Height};
 use mesh30k_tests::chain::{block, block_id};
-use mesh30k_tests::cli::Shell;
+use mesh30k_tests::cli::{Shell, unwrapped};
 use mesh30k_tests::mesh::{RETURN_MAX, TestMesh};
 use mesh30k_tests::wait::{Stopwatch, wait_until};
 
@@ -22,6 +22,8 @@ fn documented_commands_recover_lost_quorum() {
     let mut mesh = TestMesh::start(6, 4, 8);
     mesh.kill(AWAY);
     mesh.pay(1);
+    // Node 2 must not be left with a vote for a block that never becomes final.
+    mesh.wait_caught_up(2, 1);
     mesh.kill(3);
     mesh.kill(4);
     let stuck = wait_for_halt(&mesh);
@@ -32,6 +34,7 @@ fn documented_commands_recover_lost_quorum() {
 
     let home = tempfile::tempdir().unwrap();
     let shell = Shell::new(home.path());
+    lose_database_and_catch_up(&mut mesh, &shell, stuck);
     let config = |number: u32| mesh.node(number).config.display().to_string();
     for number in [1, 2] {
         let out = format!("node-{number}.json");
@@ -65,6 +68,12 @@ fn documented_commands_recover_lost_quorum() {
         none.code != Some(0) && none.stderr.contains("is not a validator"),
         "{none:?}"
     );
+
+    let alone = format!(
+        "node recover order --config {} --statement node-1.json --out order.json",
+        config(1)
+    );
+    refuses(&shell, &alone, "but 2 are required");
 
     let statements = [
         "--statement",
@@ -167,6 +176,36 @@ fn documented_commands_recover_lost_quorum() {
             block_id(&mesh.api(1), height).unwrap()
         );
     }
+}
+
+/// Damages the database of validator 2. With its sign-log, it may make a statement once it has the
+/// blocks again. All nodes are stopped before and afterwards.
+fn lose_database_and_catch_up(mesh: &mut TestMesh, shell: &Shell, stuck: Height) {
+    let check = format!(
+        "node recover state --dry-run --config {}",
+        mesh.node(2).config.display()
+    );
+    std::fs::write(mesh.node(2).data_dir.join("db/CURRENT"), "damaged").unwrap();
+    mesh.restart(1);
+    mesh.restart(2);
+    wait_until("node 2 has the blocks again", RETURN_MAX, || {
+        match mesh.status(2) {
+            Ok(status) if status.final_height >= stuck => Ok(()),
+            other => Err(format!("{other:?}")),
+        }
+    });
+    mesh.kill(1);
+    mesh.kill(2);
+    assert!(shell.run_ok(&check).contains("a recovery needs 2"));
+}
+
+#[track_caller]
+fn refuses(shell: &Shell, command: &str, words: &str) {
+    let answer = shell.run(&Vec::from_iter(command.split(' ')));
+    assert!(
+        answer.code != Some(0) && unwrapped(&answer.stderr).contains(words),
+        "{answer:?}"
+    );
 }
 
 /// Waits until the survivors have the same final block and the chain has halted. Returns the height

@@ -148,10 +148,8 @@ fn wait_until_voting(member: &Member) {
             .validators()
             .map_err(|error| format!("{error}\n{}", said()))?
             .validators;
-        // A fenced node deletes its sign-log before it answers, and creates the next one when it
-        // takes its seat.
-        let has_sign_log = member.dir().join("signlog").exists();
-        let is_voting = has_sign_log && {
+        let status = member.api().status().map_err(|error| error.to_string())?;
+        let is_voting = status.role == "validator" && {
             let key = member.validator_key();
             seats
                 .iter()

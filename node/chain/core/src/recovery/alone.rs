@@ -224,7 +224,7 @@ fn retain(
     Ok(retained)
 }
 
-fn final_block(kept: &Finalized) -> FinalBlock<'_> {
+pub(super) fn final_block(kept: &Finalized) -> FinalBlock<'_> {
     FinalBlock {
         stored: &kept.stored,
         changes: &kept.changes,

@@ -11,8 +11,10 @@ use mesh30k_ledger::restart::restart;
 use mesh30k_ledger::state::{Overlay, StateError};
 use mesh30k_ledger::types::{Hash, Height, TimeMs};
 
+use super::alone::final_block;
+use crate::core::Finalized;
 use crate::restart::{Restart, RestartContext, RestartRefused, SignedRestart};
-use crate::store::{FinalBlock, LedgerStore, StoredBlock};
+use crate::store::{LedgerStore, StoredBlock};
 
 /// An error from preparing or applying a restart command.
 #[derive(Debug, thiserror::Error)]
@@ -67,7 +69,9 @@ impl SignedRestart {
         let tip = query::tip(store)?;
         let base = command.base.height;
         let mut state = Overlay::new(store.clone());
-        let mut commitment = store.block(base)?.map(|stored| stored.commitment);
+        let mut commitment = store
+            .certified_state(base)?
+            .map(|(_, commitment)| commitment);
         for (block, _) in command.lacking((tip.height, tip.block))? {
             let height = block.header.height;
             let done = execute(&state, &block)
@@ -104,27 +108,62 @@ impl SignedRestart {
 /// one.
 ///
 /// # Errors
-/// Returns an [`ApplyRestartError`]. If the command was refused, nothing has been modified.
+/// Returns an [`ApplyRestartError`]. Unless the database has failed, nothing has been modified.
 pub fn apply_restart(
     store: &LedgerStore,
     signed: &SignedRestart,
     halted: Option<HaltCause>,
     now: TimeMs,
 ) -> Result<FinalTip, ApplyRestartError> {
+    if store.last_restart()?.as_ref() != Some(signed) {
+        for kept in rehearse(store, signed, halted, now, Signatures::Required)? {
+            store.commit(&final_block(&kept))?;
+        }
+        let order = &signed.command;
+        let changes = restart(store, order.epoch, order.round, &order.validators)?;
+        store.write_set_change(&changes, &signed.handover(), Some(signed))?;
+    }
+    tip_of(store)
+}
+
+/// Fails if [`apply_restart`] would refuse this command once it is signed. Changes nothing.
+pub fn check_restart(
+    store: &LedgerStore,
+    unsigned: &SignedRestart,
+    halted: Option<HaltCause>,
+    now: TimeMs,
+) -> Result<(), ApplyRestartError> {
+    rehearse(store, unsigned, halted, now, Signatures::Pending).map(drop)
+}
+
+#[derive(Clone, Copy)]
+enum Signatures {
+    Required,
+    Pending,
+}
+
+fn tip_of(store: &LedgerStore) -> Result<FinalTip, ApplyRestartError> {
+    let tip = query::tip(store)?;
+    Ok(store.final_tip()?.unwrap_or(FinalTip {
+        height: tip.height,
+        block: tip.block,
+        commitment: Hash::ZERO,
+        time: tip.time,
+    }))
+}
+
+/// Validates a command, and executes the blocks that it makes final in memory.
+fn rehearse(
+    store: &LedgerStore,
+    signed: &SignedRestart,
+    halted: Option<HaltCause>,
+    now: TimeMs,
+    signatures: Signatures,
+) -> Result<Vec<Finalized>, ApplyRestartError> {
     let context = query::context(store)?;
     let validators = query::validator_set(store)?;
     let at = (query::epoch(store)?, query::tip(store)?.round);
-    let here = query::tip(store)?;
-    let genesis = FinalTip {
-        height: here.height,
-        block: here.block,
-        commitment: Hash::ZERO,
-        time: here.time,
-    };
-    let tip = store.final_tip()?.unwrap_or(genesis);
-    if store.last_restart()?.as_ref() == Some(signed) {
-        return Ok(tip);
-    }
+    let tip = tip_of(store)?;
     // An unknown epoch yields an empty set, for which no certificate is valid.
     let certifiers = query::validators_of(store, signed.command.base.epoch)?.unwrap_or_default();
     let node = RestartContext {
@@ -136,18 +175,24 @@ pub fn apply_restart(
         halted,
         now,
     };
-    let kept = signed.check(&node)?;
+    let kept = match signatures {
+        Signatures::Required => signed.check(&node)?,
+        Signatures::Pending => signed.check_content(&node)?,
+    };
     if signed.command.new_chain.is_some() {
         return Err(ApplyRestartError::NewChain {
             base: signed.command.base.height,
         });
     }
+
+    let mut state = Overlay::new(store.clone());
+    let mut executed = Vec::new();
     for (block, certificate) in kept
         .into_iter()
         .filter(|(block, _)| block.header.height > tip.height)
     {
         let height = block.header.height;
-        let execution = execute(store, &block)
+        let execution = execute(&state, &block)
             .map_err(|source| ApplyRestartError::Unexecutable { height, source })?;
         let own = execution.commitment.hash();
         let voted = certificate.commitment;
@@ -161,17 +206,13 @@ pub fn apply_restart(
             due: execution.due,
             commitment: execution.commitment,
         };
-        let changes = &execution.changes;
-        let transactions = &execution.transactions;
-        store.commit(&FinalBlock {
-            stored: &stored,
+        let changes = Arc::new(execution.changes);
+        state.push(Arc::clone(&changes));
+        executed.push(Finalized {
+            stored,
             changes,
-            transactions,
-            position: None,
-        })?;
+            transactions: execution.transactions,
+        });
     }
-    let order = &signed.command;
-    let changes = restart(store, order.epoch, order.round, &order.validators)?;
-    store.write_set_change(&changes, &signed.handover(), Some(signed))?;
-    Ok(store.final_tip()?.unwrap_or(tip))
+    Ok(executed)
 }

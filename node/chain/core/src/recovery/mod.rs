@@ -12,5 +12,5 @@ mod apply;
 mod statement;
 
 pub use alone::{RecoverAloneError, is_sole_authority, recover_alone};
-pub use apply::{ApplyRestartError, apply_restart};
-pub use statement::{StatementError, make_statement};
+pub use apply::{ApplyRestartError, apply_restart, check_restart};
+pub use statement::{StatementError, check_statement, make_statement};

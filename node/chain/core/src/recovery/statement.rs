@@ -8,16 +8,19 @@ use mesh30k_consensus::storage::StoreError;
 use mesh30k_ledger::block::{Block, MAX_BLOCK_BYTES};
 use mesh30k_ledger::codec::decode;
 use mesh30k_ledger::execute::{BlockError, execute};
-use mesh30k_ledger::finality::{Header, Phase, Vote};
+use mesh30k_ledger::finality::{Certificate, Header, Phase, Vote};
 use mesh30k_ledger::keys::SecretKey;
 use mesh30k_ledger::query;
 use mesh30k_ledger::state::{Overlay, StateError};
-use mesh30k_ledger::types::{Height, NodeId, TimeMs};
+use mesh30k_ledger::types::{Hash, Height, NodeId, TimeMs};
 use std::sync::Arc;
 
 use crate::block_time::latest_block_time;
 use crate::restart::{SignedStatement, Statement, TailBlock};
 use crate::store::LedgerStore;
+
+/// A vote at this height makes the sign log refuse every later vote in its round.
+const END_OF_ROUND: Height = Height(u64::MAX);
 
 /// An error from creating a recovery statement.
 #[derive(Debug, thiserror::Error)]
@@ -31,6 +34,13 @@ pub enum StatementError {
          must not take part in the recovery"
     )]
     SignLog(#[from] SignLogError),
+    /// The validator has lost its database, and with it blocks for which it has voted.
+    #[error(
+        "this validator has voted after block {height}, and has lost those blocks; start it beside \
+         the other nodes until it has caught up. If it gets no later block, use the statements of \
+         the other validators"
+    )]
+    LostBlocks { height: Height },
     /// The Raft log is unreadable or corrupt.
     #[error("cannot read the Raft log")]
     Log(#[from] LogError),
@@ -39,6 +49,24 @@ pub enum StatementError {
     /// The state cannot be read.
     #[error("cannot read the ledger state")]
     State(#[from] StateError),
+}
+
+/// Fails if [`make_statement`] would refuse. Changes nothing.
+///
+/// A statement must show every block that its validator may have helped to make final. A fenced
+/// validator has lost its Raft log, so it qualifies only once its final blocks reach the last vote
+/// in its sign log. Its statement then lacks no vote.
+pub fn check_statement<F: SignFile>(
+    store: &LedgerStore,
+    log: &RaftLog,
+    sign_log: &SignLog<F>,
+    me: NodeId,
+    now: TimeMs,
+) -> Result<(), StatementError> {
+    if current_statement(store)?.is_none() {
+        draft(store, log, sign_log, me, now)?;
+    }
+    Ok(())
 }
 
 /// Creates this validator's recovery statement. The node must be stopped.
@@ -60,36 +88,19 @@ pub fn make_statement<F: SignFile>(
 ) -> Result<SignedStatement, StatementError> {
     let epoch = query::epoch(store)?;
     let round = query::tip(store)?.round;
-    // Recording the maximum height makes the sign log refuse every later vote in this round.
     let last = VoteKey {
         phase: Phase::First,
         epoch,
         round,
-        height: Height(u64::MAX),
+        height: END_OF_ROUND,
     };
-    if let Some(made) = store
-        .statement()?
-        .filter(|made| (made.statement.epoch, made.statement.round) == (epoch, round))
-    {
+    if let Some(made) = current_statement(store)? {
         sign_log.record(last, made.statement.signing_hash())?;
         return Ok(made);
     }
+
     let context = query::context(store)?;
-    let tip = store.final_tip()?.ok_or(StatementError::NothingFinal)?;
-    let last_final = store
-        .block(tip.height)?
-        .ok_or(StatementError::NothingFinal)?
-        .certificate;
-    let voted = sign_log
-        .last(Phase::First)
-        .filter(|voted| (voted.epoch, voted.round) == (epoch, round));
-    let votes = unfinal(
-        store,
-        log,
-        me,
-        now,
-        voted.map_or(Height(0), |voted| voted.height),
-    )?;
+    let Draft { last_final, votes } = draft(store, log, sign_log, me, now)?;
     let mut tail = Vec::with_capacity(votes.len());
     for (block, vote) in votes {
         sign_log.record(VoteKey::of(&vote), vote.signing_hash())?;
@@ -114,6 +125,63 @@ pub fn make_statement<F: SignFile>(
     store.store_statement(&signed)?;
     sign_log.record(last, hash)?;
     Ok(signed)
+}
+
+/// Returns the statement that this validator has made in the current round.
+fn current_statement(store: &LedgerStore) -> Result<Option<SignedStatement>, StatementError> {
+    let place = (query::epoch(store)?, query::tip(store)?.round);
+    let made = store.statement()?;
+    Ok(made.filter(|made| (made.statement.epoch, made.statement.round) == place))
+}
+
+/// The content of a statement, before anything is signed.
+struct Draft {
+    last_final: Certificate,
+    votes: Vec<(Block, Vote)>,
+}
+
+fn draft<F: SignFile>(
+    store: &LedgerStore,
+    log: &RaftLog,
+    sign_log: &SignLog<F>,
+    me: NodeId,
+    now: TimeMs,
+) -> Result<Draft, StatementError> {
+    let tip = query::tip(store)?;
+    let here = VoteKey {
+        phase: Phase::First,
+        epoch: query::epoch(store)?,
+        round: tip.round,
+        height: tip.height,
+    };
+    let voted = sign_log.last(Phase::First);
+    // No other statement could replace that of the only validator. A node that has its lost blocks
+    // asks its owner.
+    if voted > Some(here) && store.fence()?.is_some() && query::validator_set(store)?.len() > 1 {
+        return Err(StatementError::LostBlocks { height: tip.height });
+    }
+    let (last_final, _) = store
+        .certified_state(tip.height)?
+        .ok_or(StatementError::NothingFinal)?;
+
+    let voted_height = voted
+        .filter(|voted| (voted.epoch, voted.round) == (here.epoch, here.round))
+        .map_or(Height(0), |voted| voted.height);
+    let votes = unfinal(store, log, me, now, voted_height)?;
+    for (_, vote) in &votes {
+        sign_log.check(VoteKey::of(vote), vote.signing_hash())?;
+    }
+    // A power loss can leave a closed round without the stored statement, which is then made again.
+    if voted_height != END_OF_ROUND {
+        sign_log.check(
+            VoteKey {
+                height: END_OF_ROUND,
+                ..here
+            },
+            Hash::ZERO,
+        )?;
+    }
+    Ok(Draft { last_final, votes })
 }
 
 /// Executes the non-final blocks in the Raft log. Returns each block with an unsigned vote for its

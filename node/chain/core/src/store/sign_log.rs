@@ -21,16 +21,20 @@ impl LedgerStore {
             .map_err(|error| corrupt("the fence", &error))
     }
 
-    /// Sets or lifts the fence. A node starts a new sign log after a fence, so the caller deletes
-    /// the old one.
+    /// Sets or lifts the fence.
     pub fn set_fence(&self, fence: Option<Fence>) -> Result<(), StoreError> {
         let mut batch = WriteBatch::new();
         match fence {
-            Some(fence) => batch
-                .put(Table::Misc, FENCE_KEY, encode(&fence))
-                .delete(Table::Misc, SIGNED_KEY),
+            Some(fence) => batch.put(Table::Misc, FENCE_KEY, encode(&fence)),
             None => batch.delete(Table::Misc, FENCE_KEY),
         };
+        self.kv.write(&batch)
+    }
+
+    /// Records that the next sign log is a new one.
+    pub fn forget_signed(&self) -> Result<(), StoreError> {
+        let mut batch = WriteBatch::new();
+        batch.delete(Table::Misc, SIGNED_KEY);
         self.kv.write(&batch)
     }
 
@@ -56,8 +60,8 @@ impl LedgerStore {
             last.round == round && last.signatures.iter().any(|one| one.node == me)
         };
         let last = self
-            .block(tip.height)?
-            .map(|stored| stored.certificate)
+            .certified_state(tip.height)?
+            .map(|(certificate, _)| certificate)
             .filter(is_logged);
         Ok(SignLogExpectation::Existing {
             at_least: last.map(|last| VoteKey::of(&last.vote_of(me))),

@@ -1,8 +1,16 @@
 //! The recovery of a public network by its only validator, while that is also its only operator.
 
+use std::sync::Arc;
+
 use mesh30k_chain_core::{
-    LedgerStore, RecoverAloneError, RecoveryFollower, ValidatorSetProof, recover_alone,
+    Fence, LedgerStore, RecoverAloneError, RecoveryFollower, StatementError, ValidatorSetProof,
+    check_statement, recover_alone,
 };
+use mesh30k_consensus::finality::sign_file::MemorySignFile;
+use mesh30k_consensus::finality::{SignLog, SignLogExpectation, VoteKey};
+use mesh30k_consensus::group::GroupId;
+use mesh30k_consensus::raft::{Durability, RaftLog};
+use mesh30k_consensus::storage::{FlushMode, MemDisk};
 use mesh30k_ledger::authority::Authority;
 use mesh30k_ledger::finality::Validator;
 use mesh30k_ledger::genesis::Genesis;
@@ -21,6 +29,22 @@ fn test_network() -> Genesis {
         },
         ..genesis("harbour")
     }
+}
+
+fn two_validators() -> Genesis {
+    let mut genesis = test_network();
+    let mut node = genesis.nodes[0].clone();
+    node.account = account(2);
+    node.registration.transport_key = vec![2; 38];
+    node.registration.host_key = key(7).public();
+    node.registration.store_id = Hash([2; 32]);
+    genesis.nodes.push(node);
+    genesis.validators.0.push(Validator {
+        node: NodeId(2),
+        key: key(7).public(),
+        account: account(2),
+    });
+    genesis
 }
 
 /// Returns the store of a node that has this many blocks.
@@ -112,22 +136,35 @@ fn restart_by_a_replaced_operator_does_not_stop_a_node() {
 fn key_cannot_recover_alone_beside_another_operator_or_validator() {
     let mut two_operators = test_network();
     two_operators.operators.keys.push(key(2).public());
-    let mut two_validators = test_network();
-    let mut node = two_validators.nodes[0].clone();
-    node.account = account(2);
-    node.registration.transport_key = vec![2; 38];
-    node.registration.host_key = key(7).public();
-    node.registration.store_id = Hash([2; 32]);
-    two_validators.nodes.push(node);
-    two_validators.validators.0.push(Validator {
-        node: NodeId(2),
-        key: key(7).public(),
-        account: account(2),
-    });
-    for genesis in [two_operators, two_validators] {
+    for genesis in [two_operators, two_validators()] {
         let founder = node_at(&genesis, 1);
         let refused = recover_alone(&founder, NodeId(1), &key(9), &key(1), genesis.time);
         assert!(matches!(refused, Err(RecoverAloneError::NotSoleAuthority)));
         assert_eq!(query::tip(&founder).unwrap().round, Round(0));
     }
+}
+
+#[test]
+fn fenced_validator_beside_others_states_only_once_it_has_the_blocks_of_its_votes() {
+    let genesis = two_validators();
+    let me = NodeId(1);
+    let last = node_at(&genesis, 2).block(Height(2)).unwrap().unwrap();
+    let vote = last.certificate.vote_of(me);
+    let fresh = SignLogExpectation::Fresh {
+        first_epoch: Epoch(0),
+    };
+    let mut sign_log = SignLog::over(MemorySignFile::new(), key(9).public(), fresh).unwrap();
+    sign_log
+        .record(VoteKey::of(&vote), vote.signing_hash())
+        .unwrap();
+    let empty = Arc::new(MemDisk::new(FlushMode::Immediate).open());
+    let log = RaftLog::open(empty, GroupId::global(0, 0), Durability::Synced).unwrap();
+
+    let [behind, caught_up] = [1, 2].map(|height| {
+        let rebuilt = node_at(&genesis, height);
+        rebuilt.set_fence(Some(Fence::Blocks)).unwrap();
+        check_statement(&rebuilt, &log, &sign_log, me, genesis.time)
+    });
+    assert!(matches!(behind, Err(StatementError::LostBlocks { .. })));
+    caught_up.unwrap();
 }
