@@ -483,10 +483,7 @@ fn ledger(status: &Status, ahead_ms: i64) -> Finding {
         ..
     } = status.protocol;
     match &status.halted {
-        Some(reason) => Severity::Fail.of(
-            Kind::Ledger,
-            format!("the chain has halted on this node: {reason}"),
-        ),
+        Some(reason) => Severity::Fail.of(Kind::Ledger, reason.clone()),
         None if supported < needed => Severity::Fail
             .of(
                 Kind::Ledger,

@@ -27,7 +27,7 @@ pub(crate) fn hub_sentence(hub: &HubStatus, status: &Status) -> String {
     } else if status.role == "validator" {
         format!("hub of {sectors}, until volunteers take over")
     } else {
-        format!("withdrawn, but still a hub of {sectors}, so keep it running; {HANDOVER}")
+        format!("still a hub of {sectors}, so keep it running; {HANDOVER}")
     }
 }
 

@@ -28,6 +28,8 @@ pub enum HaltCause {
     TooManyOffenders,
     /// Executing a block on this node violated a ledger invariant.
     InvariantViolated,
+    /// The validators have certified a block that is not on the chain of this node's final blocks.
+    Forked,
 }
 
 /// Describes why the chain halted. A halted node persists this report and serves it as JSON. The
@@ -187,6 +189,10 @@ fn explain(
             "the result of executing block {height} on {this} differs from the certified result. \
              Either this node's state or build is faulty, or {named} certified a wrong result"
         ),
+        HaltCause::Forked => format!(
+            "the ledger has forked. Block {height} from {named} conflicts with the final blocks of \
+             {this}, as happens when a validator is restored from a disk snapshot"
+        ),
         HaltCause::NoQuorum => {
             format!("the votes for block {height} are split and no result can reach a quorum")
         }
@@ -209,6 +215,7 @@ fn explain(
         ),
     };
     let next = match cause {
+        HaltCause::Forked => "a recovery must choose one branch, which undoes the other.",
         HaltCause::ConflictingFinals | HaltCause::TooManyOffenders => {
             "this chain cannot be resumed. The operators must choose a final block, export the \
              state at that block, and start a new network with a new chain id."

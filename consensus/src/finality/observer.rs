@@ -7,6 +7,7 @@ use mesh30k_ledger::block::Block;
 use mesh30k_ledger::finality::{Certificate, Commitment, Header, ValidatorSet};
 use mesh30k_ledger::signing::ChainContext;
 use mesh30k_ledger::types::{Hash, Height, NodeId, TimeMs};
+use mesh30k_ledger::validator_set_change::signers;
 
 use super::body;
 use super::evidence::Evidence;
@@ -230,10 +231,9 @@ impl Observer {
         match self.admit(header, certificate) {
             Ok(None) => None,
             Ok(Some((height, evidence))) => {
-                // Proving a fork requires both certificates. If the observer has only the new one,
-                // it reports that the certificate contradicts local execution.
                 let cause = match evidence {
                     Evidence::ConflictingFinals { .. } => HaltCause::ConflictingFinals,
+                    _ if header.id() != self.tip.block => HaltCause::Forked,
                     _ => HaltCause::ExecutionDiverged,
                 };
                 self.halt(now, cause, height, evidence)
@@ -383,7 +383,7 @@ impl Observer {
                 };
                 let height = header.height;
                 return self
-                    .halt(now, HaltCause::ExecutionDiverged, height, evidence)
+                    .halt(now, HaltCause::Forked, height, evidence)
                     .into_iter()
                     .collect();
             }
@@ -484,8 +484,15 @@ impl Observer {
         height: Height,
         evidence: Evidence,
     ) -> Option<ObserverAction> {
-        let finding = evidence.verify(&self.validators, &self.context);
-        let culprits = finding.map(|finding| finding.culprits).unwrap_or_default();
+        let culprits = match (cause, &evidence) {
+            (HaltCause::Forked, Evidence::RefutedCertificate { certificate, .. }) => {
+                signers(certificate)
+            }
+            _ => evidence
+                .verify(&self.validators, &self.context)
+                .map(|finding| finding.culprits)
+                .unwrap_or_default(),
+        };
         let at = HaltContext {
             context: &self.context,
             last_final: (self.tip.height, self.tip.block),

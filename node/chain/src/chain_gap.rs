@@ -18,7 +18,6 @@ use tokio::sync::mpsc;
 use super::handle::LedgerHandle;
 use super::observer::Feed;
 use super::peers::Peers;
-use super::snapshot_sync::authority_here;
 use super::validator_set_proof;
 use super::wire::{ANSWER_BYTES_MAX, BLOCKS_PER_ANSWER, SyncAnswer, SyncRequest};
 
@@ -206,7 +205,10 @@ async fn check_claim(
 
 /// Returns the last block on this node's branch for which `peer` shows a certificate.
 async fn proven_tip(ledger: &LedgerHandle, peer: PeerId) -> Option<Height> {
-    let known = authority_here(ledger).unwrap_or_else(|error| crate::stop_process(&error));
+    let known = ledger
+        .reader()
+        .current_authority()
+        .unwrap_or_else(|error| crate::stop_process(&error));
     let request = validator_set_proof::ask(ledger.control(), peer, known.place());
     let shown = tokio::time::timeout(TIP_TIMEOUT, request).await.ok()??;
     shown.proven_height(known, &ledger.trust().branch().record().branch)

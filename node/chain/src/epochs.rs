@@ -36,7 +36,7 @@ use super::reader::FinalBlockTip;
 use super::role::ValidatorSide;
 use super::snapshot_sync::SnapshotSync;
 use super::start::{LedgerStartError, open_sign_log};
-use super::{chain_gap, database, fencing, halt, upgrade};
+use super::{chain_gap, database, fencing, fork_check, halt, upgrade};
 
 /// Grace period before the Raft group of a finished epoch stops. It lets lagging members receive
 /// the last block.
@@ -100,7 +100,7 @@ enum Outcome {
     Recover(RecoveryOrder),
     /// This fenced node may sign again.
     Unfence(FenceExit),
-    /// Because of a recovery, this validator must stop voting, or may vote again.
+    /// Because of a recovery or a fork, this node must stop, or may vote again.
     BranchChanged,
 }
 
@@ -340,7 +340,8 @@ impl Epochs {
             round: here.round,
             validators,
             tip,
-            halted,
+            // A full disk may have no report.
+            halted: self.ledger.halt_state().report().map(Arc::unwrap_or_clone),
         })
     }
 
@@ -509,6 +510,7 @@ async fn supervise_role(
     tokio::select! {
         ended = role => Outcome::Ended(ended),
         () = chain_gap::wait(ledger, peers, feeder) => Outcome::Stuck,
+        () = fork_check::wait(ledger, peers) => Outcome::BranchChanged,
         exit = fencing::wait(ledger, peers, feeder) => Outcome::Unfence(exit),
         Some(order) = orders.recv() => Outcome::Recover(order),
     }

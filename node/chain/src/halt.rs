@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use arc_swap::ArcSwapOption;
-use mesh30k_consensus::finality::HaltReport;
+use mesh30k_consensus::finality::{HaltCause, HaltReport};
 use mesh30k_files::Access;
 
 /// Whether the chain is halted on this node. Clones share the same state.
@@ -14,23 +14,34 @@ pub struct HaltState(Arc<Inner>);
 
 struct Inner {
     path: PathBuf,
-    reason: ArcSwapOption<String>,
+    report: ArcSwapOption<HaltReport>,
 }
 
 impl HaltState {
     pub(crate) fn new(dir: &Path) -> Self {
         Self(Arc::new(Inner {
             path: halt_path(dir),
-            reason: ArcSwapOption::empty(),
+            report: ArcSwapOption::empty(),
         }))
     }
 
     /// Returns the reason for the halt, if the chain is halted.
     pub fn reason(&self) -> Option<String> {
-        self.0
-            .reason
-            .load_full()
-            .map(|reason| reason.as_ref().clone())
+        self.report().map(|report| report.sentence.clone())
+    }
+
+    /// Returns whether the chain is halted because the validators have certified another branch.
+    pub fn is_forked(&self) -> bool {
+        self.report().is_some_and(|report| {
+            matches!(
+                report.cause,
+                HaltCause::Forked | HaltCause::ConflictingFinals
+            )
+        })
+    }
+
+    pub(crate) fn report(&self) -> Option<Arc<HaltReport>> {
+        self.0.report.load_full()
     }
 
     pub(crate) fn path(&self) -> PathBuf {
@@ -38,13 +49,13 @@ impl HaltState {
     }
 
     pub(crate) fn set(&self, report: &HaltReport) {
-        self.0.reason.store(Some(Arc::new(report.sentence.clone())));
+        self.0.report.store(Some(Arc::new(report.clone())));
     }
 
     /// Ends a halt after a recovery. The report is kept under another name.
     pub(crate) fn clear(&self) {
         let path = &self.0.path;
-        if self.0.reason.swap(None).is_some()
+        if self.0.report.swap(None).is_some()
             && let Err(error) = fs::rename(path, path.with_extension("json.before-recovery"))
         {
             tracing::error!(%error, path = %path.display(), "cannot rename the halt report; delete it and restart");

@@ -48,6 +48,7 @@ mod epochs;
 mod evidence;
 pub mod export;
 mod fencing;
+mod fork_check;
 mod halt;
 mod handle;
 mod health;

@@ -7,7 +7,7 @@ use mesh30k_p2p::{Control, PeerId};
 use parking_lot::Mutex;
 
 use super::handle::LedgerHandle;
-use super::snapshot_sync::{SnapshotSyncError, authority_here};
+use super::snapshot_sync::SnapshotSyncError;
 use super::{snapshot_trust, validator_set_proof};
 
 /// Fetches and verifies the validator-set changes after `followed` from `peer`. Returns the
@@ -24,9 +24,10 @@ pub(crate) async fn follow_set_changes(
     let known = followed.lock().clone();
     let mut authority = match known {
         Some(known) => known,
-        None => {
-            authority_here(ledger).map_err(|error| SnapshotSyncError::Storage(error.to_string()))?
-        }
+        None => ledger
+            .reader()
+            .current_authority()
+            .map_err(|error| SnapshotSyncError::Storage(error.to_string()))?,
     };
     check_source(ledger, peer, [authority.validators()])?;
     let mut last = Vec::new();

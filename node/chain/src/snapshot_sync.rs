@@ -15,8 +15,6 @@ use mesh30k_consensus::finality::snapshot::{Assembler, Manifest, Pair, SnapshotE
 use mesh30k_ledger::authority::Authority;
 use mesh30k_ledger::checkpoint::{Checkpoint, CheckpointError};
 use mesh30k_ledger::codec::{decode, encode};
-use mesh30k_ledger::query;
-use mesh30k_ledger::state::StateError;
 use mesh30k_ledger::types::{Hash, Height, TimeMs};
 use mesh30k_p2p::{Control, PeerId, RequestError};
 use mesh30k_runtime::clock::{monotonic, wall_us};
@@ -96,6 +94,8 @@ pub(crate) enum SnapshotSyncError {
          knows"
     )]
     UnknownSource,
+    #[error("the snapshot is on another branch, and would undo final blocks")]
+    Forked,
     #[error("ledger storage failed: {0}")]
     Storage(String),
 }
@@ -211,6 +211,7 @@ impl<'a> SnapshotSync<'a> {
                 }
                 NextStep::Take(content) => match self.take(content).await {
                     Ok(tip) => return Some(tip),
+                    Err(SnapshotSyncError::Forked) => return None,
                     Err(SnapshotSyncError::Stalled) => {
                         tracing::warn!(%content, "snapshot is too slow or too large; trying another offer");
                     }
@@ -324,6 +325,9 @@ impl<'a> SnapshotSync<'a> {
         .await;
         if !allowed.map_err(SnapshotFailed::State)? {
             return Err(SnapshotSyncError::Unconfirmed);
+        }
+        if crate::fork_check::halt_if_forked(self.ledger, sources).await {
+            return Err(SnapshotSyncError::Forked);
         }
         // Rebuilding a large state takes seconds. Do not await it: a recovery cancels this future,
         // and then writes too.
@@ -640,16 +644,6 @@ async fn manifest_of(control: &Control, peer: PeerId) -> Result<Manifest, Snapsh
         return Err(SnapshotSyncError::TooLarge { chunks_max });
     }
     Ok(manifest)
-}
-
-/// Returns the validator set that this node currently trusts.
-///
-/// There is no fallback to the genesis set, because its retired keys could certify a forged chain.
-pub(crate) fn authority_here(ledger: &LedgerHandle) -> Result<Authority, StateError> {
-    let place = ledger
-        .reader()
-        .read(|state| Ok::<_, StateError>((query::epoch(state)?, query::tip(state)?.round)))?;
-    ledger.reader().authority(place)
 }
 
 /// Fetches a chunk without verifying it. The error is the outcome to report to the plan.

@@ -23,18 +23,7 @@ impl ApiState {
     /// make all healthy nodes fail their readiness probes too.
     pub(super) fn not_ready(&self) -> Vec<ReportedProblem> {
         let ledger = self.ledger();
-        let remedy = if ledger.reader().genesis().kind().is_membership_closed() {
-            " If the validators are at fault, run `mesh30k node recover --force` on an operator."
-        } else {
-            ""
-        };
-        let mut missing = about(
-            Kind::Behind,
-            ledger
-                .halt_state()
-                .reason()
-                .map(|reason| format!("the chain is halted: {reason}{remedy}")),
-        );
+        let mut missing = about(Kind::Behind, self.halt());
         let readable = ledger
             .reader()
             .read(|state| query::validator_set(state))
@@ -89,6 +78,36 @@ impl ApiState {
             )),
         }
         missing
+    }
+
+    /// Describes a halt, with the commands that end it on this kind of network.
+    fn halt(&self) -> Option<String> {
+        let ledger = self.ledger();
+        let reason = ledger.halt_state().reason()?;
+        // A recovery has been made, and the question names the command.
+        if ledger.trust().branch().question().is_some() {
+            return Some(reason);
+        }
+
+        let has_members = ledger.reader().genesis().kind().is_membership_closed();
+        let has_sole_authority = ledger.reader().read(|state| {
+            let validators = query::validator_set(state)?;
+            query::operators(state).map(|operators| operators.sole_authority(&validators).is_some())
+        });
+        let remedy = match (has_members, ledger.halt_state().is_forked()) {
+            (true, true) => {
+                " Run `mesh30k node recover --force` on an operator that has the branch to keep, \
+                 and then `mesh30k node recover --accept OPERATOR` on the other halted members."
+            }
+            (true, false) => {
+                " If the validators are at fault, run `mesh30k node recover --force` on an operator."
+            }
+            (false, true) if has_sole_authority == Ok(true) => {
+                " To keep the validator's branch, its owner runs `mesh30k node recover --force`."
+            }
+            (false, _) => "",
+        };
+        Some(format!("{reason}{remedy}"))
     }
 
     /// Returns the reasons why the node's part of the mesh has not formed yet.

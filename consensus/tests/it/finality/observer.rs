@@ -325,3 +325,24 @@ fn halts_on_conflicting_certificates() {
         (HaltCause::ConflictingFinals, &[NodeId(2), NodeId(3)][..])
     );
 }
+
+#[test]
+fn certified_block_with_another_parent_is_a_fork() {
+    let world = World::new(1);
+    let other_parent = commitment(1, 3).hash();
+    let other = Executed {
+        block: world.fixture.block(1, other_parent, START_MS + 9, 2, 2),
+        commitment: commitment(1, 3),
+    };
+    let certificate = world.fixture.certificate(&[2, 3, 4], &other);
+    let actions = world
+        .observer()
+        .on_block(NOW, PEER, other.block, certificate);
+    let [ObserverAction::Halt { report }] = &actions[..] else {
+        panic!("{actions:?}")
+    };
+    assert_eq!(
+        (report.cause, report.culprits.len()),
+        (HaltCause::Forked, 3)
+    );
+}

@@ -6,11 +6,23 @@
 //! that the node's owner had to accept.
 
 use borsh::{BorshDeserialize, BorshSerialize};
+use mesh30k_ledger::authority::Authority;
 use mesh30k_ledger::codec::encode;
+use mesh30k_ledger::finality::Certificate;
 use mesh30k_ledger::keys::PublicKey;
 use mesh30k_ledger::types::{BlockId, Hash, Height, NodeId, Round};
 use mesh30k_ledger::validator_set_change::{RestartTerms, ValidatorSetChange};
 use serde::{Deserialize, Serialize};
+
+/// Returns whether the current validators have certified another block in place of this node's
+/// `own`. An earlier round does not count: its validators may be replaced, or a recovery has already
+/// chosen between its branches.
+pub fn proves_fork(current: &Authority, own: &Certificate, theirs: &Certificate) -> bool {
+    theirs.height == own.height
+        && theirs.block != own.block
+        && (theirs.epoch, theirs.round) == current.place()
+        && current.check(theirs).is_ok()
+}
 
 /// The summary of a verified recovery.
 #[derive(Clone, Debug, PartialEq, Eq, BorshSerialize, Serialize, Deserialize)]
@@ -62,7 +74,7 @@ impl BranchPoint {
     }
 
     /// Returns whether the recovery leaves out this block of the round that it ends.
-    pub(crate) fn drops(&self, height: Height, block: BlockId) -> bool {
+    pub fn drops(&self, height: Height, block: BlockId) -> bool {
         height >= self.base && !self.kept.contains(&block)
     }
 }
@@ -107,6 +119,12 @@ impl Branch {
     /// Returns the recovery that ends `round`.
     pub fn end_of(&self, round: Round) -> Option<&BranchPoint> {
         self.0.iter().find(|point| point.round > round)
+    }
+
+    /// Returns whether the recovery that ends `round` names this block. It names none before its base.
+    pub fn keeps(&self, round: Round, block: BlockId) -> bool {
+        self.end_of(round)
+            .is_some_and(|end| end.kept.contains(&block))
     }
 
     /// Returns whether the recovery that ends `round` leaves out this block.

@@ -61,6 +61,8 @@ pub struct ForkChoice<'a> {
     pub own: &'a Branch,
     /// Its last final block.
     pub tip: &'a Tip,
+    /// Whether it has halted. Its blocks may then not lead to the base block of a recovery.
+    pub is_halted: bool,
     /// The operator keys after that block, without those that a newer token or an abandoned ledger
     /// does not confirm.
     pub operators: &'a [PublicKey],
@@ -102,6 +104,7 @@ impl ForkChoice<'_> {
         }
         let keeps_own_blocks = own_next.is_none()
             && peer.extends_own_chain
+            && (!self.is_halted || peer.branch.keeps(self.tip.round, self.tip.block))
             && !peer
                 .branch
                 .drops(self.tip.round, self.tip.height, self.tip.block);

@@ -77,7 +77,7 @@ mod watchdog;
 pub use admission_digest::{admission_digest, undo_admission};
 pub use app::{Hooks, LedgerApp, SharedCore, Worker};
 pub use block_time::{MAX_ORDER_AHEAD_MS, WrongBlockTime};
-pub use branch::{Branch, BranchPoint, BranchStatus};
+pub use branch::{Branch, BranchPoint, BranchStatus, proves_fork};
 pub use catch_up::{BlockRequest, CatchUp};
 pub use censorship_check::CensorshipCheck;
 pub use censorship_detector::{CENSORSHIP_TIMEOUT_MS, CHECK_INTERVAL_MS};

@@ -142,25 +142,26 @@ impl ValidatorSetProof {
     }
 
     /// Returns the restart that ends the round of `authority`, if the current operators in this
-    /// final `state` signed it, and it drops the last block of that state. Only the node's owner
-    /// may decide to follow it.
-    pub fn restart_that_drops_tip(
+    /// final `state` signed it.
+    pub fn restart_by_operators(
         &self,
         authority: Authority,
         state: &dyn StateRead,
     ) -> Result<Option<BranchPoint>, StateError> {
-        let place = authority.place();
+        let (_, round) = authority.place();
         let next = self
             .in_use()
             .iter()
-            .find(|change| change.leads_to() > place);
+            .find(|change| change.leads_to().1 > round);
         let Some(ValidatorSetChange::Restart(signed)) = next else {
             return Ok(None);
         };
+
         let restart = BranchPoint::of_terms(&signed.terms);
-        let tip = query::tip(state)?;
-        let is_conflict = restart.drops(tip.height, tip.block) && signed.applies_to(state)?;
-        Ok((is_conflict && self.verify(authority).is_ok()).then_some(restart))
+        let operators = query::operators(state)?;
+        let is_signed = operators.count_valid(&restart.recovery, &signed.signatures)
+            >= usize::from(operators.threshold);
+        Ok((is_signed && self.verify(authority).is_ok()).then_some(restart))
     }
 
     /// Returns the changes that are proven to have taken effect: those up to the round of the

@@ -34,7 +34,7 @@ pub enum Action {
     Accept(MemberName),
     /// Restart a public network on its only validator.
     Restart {
-        /// Whether to ignore nodes that prove later blocks, but do not deliver them.
+        /// Whether to continue although other nodes have blocks that this one lacks.
         is_forced: bool,
     },
     /// Follow the restart that has stopped this node of a public network.

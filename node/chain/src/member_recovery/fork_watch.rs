@@ -206,6 +206,7 @@ async fn compare_with(
     let choice = ForkChoice {
         own: &record.branch,
         tip: &tip,
+        is_halted: ledger.halt_state().reason().is_some(),
         operators: &operators,
         rejected: &record.abandoned,
         invited: record.invited,
@@ -239,7 +240,11 @@ async fn compare_with(
                 drop(warnings.insert(node, consent_warning(name)))
             }
             (ForkVerdict::Stop(recovery), Some((node, name))) => {
-                let question = question(name, own_name);
+                let question = if choice.is_halted {
+                    question_after_halt(name)
+                } else {
+                    question(name, own_name)
+                };
                 warnings.insert(node, question.clone());
                 undecided.push(Undecided { recovery, question });
             }
@@ -259,6 +264,13 @@ fn question(name: &MemberName, own_name: Option<&MemberName>) -> String {
     format!(
         "the ledger has stopped, because member {name} follows an operator's recovery that drops \
          final blocks; to follow it and undo them, run `mesh30k node recover --accept {name}`{keep}"
+    )
+}
+
+fn question_after_halt(name: &MemberName) -> String {
+    format!(
+        "member {name} follows an operator's recovery; to follow it too, and undo the final blocks \
+         that it lacks, run `mesh30k node recover --accept {name}`"
     )
 }
 
@@ -378,12 +390,16 @@ fn follow(ledger: &LedgerHandle, branch: Branch, consent: Consent) -> Result<(),
         return Ok(());
     }
     let applied = Branch::of(&ledger.reader().store().validator_set_changes()?);
-    let keeps_blocks = branch.0.starts_with(&applied.0) && !drops_tip(ledger, &branch)?;
-    // A block has become final since the verdict. The next comparison asks the owner.
+    let is_halted = ledger.halt_state().reason().is_some();
+    let tip = ledger.reader().read(query::tip)?;
+    let keeps_blocks = branch.0.starts_with(&applied.0)
+        && !drops_tip(ledger, &branch)?
+        && (!is_halted || branch.keeps(tip.round, tip.block));
+    // The node has halted or got a block since the verdict. The next comparison asks the owner.
     if !keeps_blocks && consent == Consent::Missing {
         return Ok(());
     }
-    let can_continue = keeps_blocks && ledger.halt_state().reason().is_none();
+    let can_continue = keeps_blocks && !is_halted;
     tracing::warn!(branch = %branch.id(), can_continue, "following another branch of the ledger");
     let contacts = contacts(ledger);
     let members = known_members(ledger)?;

@@ -1,7 +1,7 @@
 //! `mesh30k node recover`: restarts a chain from one node, and resolves forks.
 //!
 //! A member does so if its private mesh has lost its validator majority. On a public network, only
-//! a fenced validator that is also the only validator and the only operator can.
+//! a node that is both the only validator and the only operator can.
 //!
 //! The running node does the work, so the command needs no restart and no access to the database.
 //! The command and the node exchange two small files in the data directory, which only the node's

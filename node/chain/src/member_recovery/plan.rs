@@ -87,8 +87,8 @@ pub(crate) enum Refusal {
     #[error("the network makes blocks, and needs no recovery")]
     NetworkWorking,
     #[error(
-        "this validator has lost no data, so it needs no recovery of its own; `mesh30k status` \
-         shows why it makes no blocks"
+        "this validator has found no loss of data; `mesh30k status` shows why it makes no blocks. \
+         To continue from its last block anyway, run `mesh30k node recover --force`"
     )]
     NotFenced,
     #[error(

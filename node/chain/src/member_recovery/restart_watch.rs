@@ -1,5 +1,5 @@
 //! Fork detection on a public network: finds a restart by the operators that drops this node's last
-//! block.
+//! block, or that ends the fork at which this node has halted.
 //!
 //! The observer follows every other restart by itself. It cannot follow this one, so it receives no
 //! more blocks.
@@ -16,12 +16,13 @@ use super::service::RecoverError;
 use crate::branch_store::Undecided;
 use crate::handle::LedgerHandle;
 use crate::peers::Peers;
-use crate::snapshot_sync::authority_here;
 use crate::validator_set_proof;
 
 /// Time without a block after which a peer is asked, and the interval of the requests. Equals two
 /// idle block intervals.
 const SILENCE_MS: u64 = 10_000;
+/// Number of peers that `--accept` asks. An ordinary node has this many hubs.
+const ACCEPT_ATTEMPTS: usize = 4;
 
 /// Asks one peer at a time for restarts, while no blocks arrive.
 pub(super) struct RestartWatch {
@@ -50,27 +51,36 @@ impl RestartWatch {
         {
             return Ok(());
         }
+        self.ask_next(ledger).await
+    }
+
+    async fn ask_next(&mut self, ledger: &LedgerHandle) -> Result<(), RecoverError> {
         self.asked_at = clock::monotonic();
         self.attempt = self.attempt.wrapping_add(1);
         let Some((_, peer)) = self.peers.to_ask(self.attempt) else {
             return Ok(());
         };
-        let authority = authority_here(ledger)?;
+        let authority = ledger.reader().current_authority()?;
         let Some(shown) = validator_set_proof::ask(ledger.control(), peer, authority.place()).await
         else {
             return Ok(());
         };
         let Some(restart) = ledger
             .reader()
-            .read(|state| shown.restart_that_drops_tip(authority, state))?
+            .read(|state| shown.restart_by_operators(authority, state))?
         else {
             return Ok(());
         };
+        let tip = ledger.reader().read(query::tip)?;
+        if !restart.drops(tip.height, tip.block) && !ledger.halt_state().is_forked() {
+            return Ok(());
+        }
+
         let question = format!(
-            "the operators have restarted the chain after block {}, but block {} is final on this \
-             node; to follow them and undo the later blocks, run `mesh30k node recover --accept`",
-            restart.last,
-            ledger.reader().read(query::tip)?.height
+            "the operators have restarted the chain after their block {}, and this node cannot \
+             continue from its block {}; to follow them, and undo the final blocks that they \
+             lack, run `mesh30k node recover --accept`",
+            restart.last, tip.height
         );
         if self.found.is_none() {
             tracing::error!("{question}");
@@ -87,12 +97,21 @@ impl RestartWatch {
     }
 
     /// Abandons the ledger for the restart that has stopped this node, because its owner says so.
-    pub(super) fn accept(&mut self, ledger: &LedgerHandle) -> Result<(), Refusal> {
+    pub(super) async fn accept(&mut self, ledger: &LedgerHandle) -> Result<(), RecoverError> {
+        // The restart may be only seconds old.
+        for _ in 0..ACCEPT_ATTEMPTS {
+            if self.found.is_none() {
+                self.ask_next(ledger).await?;
+            }
+        }
         let restart = self.found.take().ok_or(Refusal::NothingToAccept)?;
+
+        // The branches of a fork may part before any block.
+        let is_forked = ledger.halt_state().is_forked();
         let checkpoint = ledger
             .trust()
             .checkpoint()
-            .filter(|checkpoint| checkpoint.height > restart.last);
+            .filter(|checkpoint| is_forked || checkpoint.height > restart.last);
         ledger.trust().branch().update(|record| {
             record.undone_checkpoint = checkpoint
                 .map(|checkpoint| checkpoint.block)

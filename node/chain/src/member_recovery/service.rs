@@ -107,10 +107,10 @@ pub(crate) async fn serve(
                     .await
                     .map(Reply::Restarted)
             }
-            Action::AcceptRestart => match restarts.accept(&ledger) {
-                Ok(()) => Ok(Reply::Accepted { must_restart: true }),
-                Err(refusal) => Err(refusal.into()),
-            },
+            Action::AcceptRestart => restarts
+                .accept(&ledger)
+                .await
+                .map(|()| Reply::Accepted { must_restart: true }),
         };
         let outcome = outcome.map_err(|error| with_causes(&error));
         if let Err(error) = tokio::task::block_in_place(|| files::answer(&dir, sent, outcome)) {
@@ -168,8 +168,8 @@ async fn handle(
     Ok(plan)
 }
 
-/// Ends the fence of a public network's sole authority without waiting for absent nodes. Returns
-/// the last kept block.
+/// Starts a new round on a public network's sole authority, without waiting for absent nodes. That
+/// ends a fence or, by force, a fork. Returns the last kept block.
 async fn restart(
     ledger: &LedgerHandle,
     peers: &Peers,
@@ -177,14 +177,18 @@ async fn restart(
     is_forced: bool,
     orders: &mpsc::Sender<RecoveryOrder>,
 ) -> Result<Height, RecoverError> {
-    // An old backup lists no other validator or operator, so first give the other nodes time to
-    // deliver their blocks.
-    wait_for_stall(
-        ledger,
-        listen_ms(ledger.reader().genesis().kind()),
-        Refusal::NetworkWorking,
-    )
-    .await?;
+    let is_fenced = ledger.reader().store().fence()?.is_some();
+    if is_fenced || !is_forced {
+        // An old backup lists no other validator or operator, so first give the other nodes time
+        // to deliver their blocks.
+        wait_for_stall(
+            ledger,
+            listen_ms(ledger.reader().genesis().kind()),
+            Refusal::NetworkWorking,
+        )
+        .await?;
+    }
+
     let seat = ledger
         .reader()
         .read(|state| fencing::only_seat(ledger, state))?;
@@ -194,7 +198,7 @@ async fn restart(
     let me = seat
         .filter(|_| is_sole)
         .ok_or(RecoverAloneError::NotSoleAuthority)?;
-    if ledger.reader().store().fence()?.is_none() {
+    if !is_fenced && !is_forced {
         return Err(Refusal::NotFenced.into());
     }
     let own = ledger.reader().tip().height;
@@ -206,7 +210,7 @@ async fn restart(
     if theirs > own && !is_forced {
         return Err(Refusal::LaterBlocks { theirs, own }.into());
     }
-    execute(ledger, me, Some(own), account_key, orders).await?;
+    execute(ledger, me, is_fenced.then_some(own), account_key, orders).await?;
     Ok(own)
 }
 

@@ -135,6 +135,13 @@ impl LedgerReader {
         ))
     }
 
+    /// Returns the validator set of the next block.
+    pub(crate) fn current_authority(&self) -> Result<Authority, StateError> {
+        let place = self
+            .read(|state| Ok::<_, StateError>((query::epoch(state)?, query::tip(state)?.round)))?;
+        self.authority(place)
+    }
+
     fn finality_of(&self, stored: &StoredBlock) -> Result<FinalityProof, StateError> {
         let header = stored.block.header;
         let certificate = stored.certificate.clone();

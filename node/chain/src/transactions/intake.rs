@@ -33,7 +33,7 @@ pub enum SubmitError {
     #[error("the peer that forwarded this transaction sent an invalid signature")]
     Unverified,
     /// The chain is halted.
-    #[error("the chain is halted: {0}")]
+    #[error("{0}")]
     Halted(String),
     /// The chain uses a protocol version that this node does not support.
     #[error(transparent)]

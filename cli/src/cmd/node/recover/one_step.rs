@@ -24,8 +24,8 @@ const UNEXPECTED_REPLY: &str = "the node answered another request; run the comma
 pub(super) struct OneStep {
     #[command(flatten)]
     place: NodePlace,
-    /// Recover although validators or nodes with later blocks are reachable, or although all
-    /// operators are lost.
+    /// Recover although validators or nodes with other blocks are reachable, as after a fork, or
+    /// although all operators are lost.
     #[arg(long)]
     force: bool,
     /// Resolve a fork: follow the operators' restart, or in a private mesh the ledger of MEMBER,
@@ -123,7 +123,7 @@ impl OneStep {
             "If this node is the only validator and the only operator, the network will continue \
              from its last block.",
         );
-        note("A node that returns with later blocks stops, and its owner must agree to undo them.");
+        note("A node that has other final blocks stops, and its owner must agree to undo them.");
         note(
             "If validators or operators have joined since the backup, do not go on: no node that \
              knows them will follow.",

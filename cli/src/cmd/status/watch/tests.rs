@@ -191,13 +191,7 @@ fn node_summary_explains_hub_service_and_disk_use() {
             json!([]),
             "not yet a hub: seats change at the daily attestation",
         ),
-        (
-            "hub",
-            false,
-            1,
-            json!([]),
-            "withdrawn, but still a hub of 1 sector,",
-        ),
+        ("hub", false, 1, json!([]), "still a hub of 1 sector,"),
         (
             "validator",
             false,

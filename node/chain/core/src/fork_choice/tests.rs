@@ -39,6 +39,7 @@ fn node<'a>(own: &'a Branch, tip: &'a Tip) -> ForkChoice<'a> {
     ForkChoice {
         own,
         tip,
+        is_halted: false,
         operators: &[ANA, BEN],
         rejected: &[],
         invited: None,
@@ -67,6 +68,19 @@ fn judge(own: &Branch, height: u8, theirs: &PeerBranch) -> ForkVerdict {
 
 fn stop_at(branch: &Branch) -> ForkVerdict {
     Stop(branch.0[0].recovery)
+}
+
+#[test]
+fn halted_node_follows_only_a_recovery_that_names_its_last_block() {
+    let recovered = branch(&[(ANA, 10)]);
+    for (height, verdict) in [(5, stop_at(&recovered)), (10, Follow(recovered.clone()))] {
+        let tip = tip(&ORIGINAL, height);
+        let halted = ForkChoice {
+            is_halted: true,
+            ..node(&ORIGINAL, &tip)
+        };
+        assert_eq!(halted.judge(&peer(&recovered, 11)), verdict);
+    }
 }
 
 #[test]

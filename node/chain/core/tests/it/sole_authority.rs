@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use mesh30k_chain_core::{
     Fence, LedgerStore, RecoverAloneError, RecoveryFollower, StatementError, ValidatorSetProof,
-    check_statement, recover_alone,
+    check_statement, proves_fork, recover_alone,
 };
 use mesh30k_consensus::finality::sign_file::MemorySignFile;
 use mesh30k_consensus::finality::{SignLog, SignLogExpectation, VoteKey};
@@ -100,10 +100,12 @@ fn node_follows_the_restart_unless_it_has_a_later_final_block() {
                 "block {height}: {followed:?}"
             );
             let question = proof
-                .restart_that_drops_tip(Authority::of(&genesis), &node)
+                .restart_by_operators(Authority::of(&genesis), &node)
                 .unwrap();
             assert_eq!(
-                question.map(|restart| restart.last),
+                question
+                    .filter(|restart| restart.drops(tip.height, tip.block))
+                    .map(|restart| restart.last),
                 (!follows).then_some(Height(2))
             );
         }
@@ -126,7 +128,7 @@ fn restart_by_a_replaced_operator_does_not_stop_a_node() {
         3,
     );
     assert_eq!(
-        proof.restart_that_drops_tip(Authority::of(&genesis), &handed_over),
+        proof.restart_by_operators(Authority::of(&genesis), &handed_over),
         Ok(None)
     );
     assert_eq!(proof.contradicts(&handed_over), Ok(true));
@@ -167,4 +169,25 @@ fn fenced_validator_beside_others_states_only_once_it_has_the_blocks_of_its_vote
     });
     assert!(matches!(behind, Err(StatementError::LostBlocks { .. })));
     caught_up.unwrap();
+}
+
+#[test]
+fn only_the_current_validator_can_prove_a_fork() {
+    let genesis = test_network();
+    let second_block = |payment| {
+        let node = node_at(&genesis, 1);
+        pay(&node, &genesis, &key(9), payment);
+        node.block(Height(2)).unwrap().unwrap().certificate
+    };
+    let own = second_block((1, 2));
+    let theirs = second_block((1, 3));
+    let mut forged = theirs.clone();
+    forged.block = Hash::ZERO;
+
+    let current = Authority::of(&genesis);
+    assert!(proves_fork(&current, &own, &theirs));
+    assert!(!proves_fork(&current, &own, &own));
+    assert!(!proves_fork(&current, &own, &forged));
+    let recovered = restarted(&genesis, 9).verify(current).unwrap();
+    assert!(!proves_fork(&recovered, &own, &theirs));
 }
