@@ -219,13 +219,15 @@ impl Node {
             Harness::default()
         };
         let grid = mesh30k_grid::start(&config.carbon, region, &metrics.feeds, &stop);
-        let findings = reachability::start(&base.ledger, &base.control, &config.p2p, &stop)?;
+        let (findings, copy_reports) =
+            reachability::start(&base.ledger, &base.control, &config.p2p, &stop)?;
         let removal = private::start(&base.ledger, &base.control, &stop)?;
         let removed = removal.removed.clone();
         exit_if_abandoned(base.ledger.clone(), removed.clone(), &stop);
         let state = ApiState::new(ApiParts {
             removal,
             findings: findings.clone(),
+            copy_reports,
             ledger: base.ledger.clone(),
             control: base.control.clone(),
             metrics: metrics.clone(),

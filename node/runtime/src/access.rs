@@ -156,6 +156,8 @@ rules! {
     JOB = on_lane(lanes::JOB, "job", lanes::JOB.from(), (60_000, 512), "in a private mesh, one connection or shell in a sandbox of the sender's task, or one connection to the gateway");
     /// Dial-back request that tests the sender's reachability.
     DIAL_BACK = on_lane(lanes::DIAL_BACK, "dial-back", Unregistered, (20, 2), "four handshakes with the requesting host");
+    /// Check-in that detects a second copy of the sender.
+    CHECK_IN = on_lane(lanes::DIAL_BACK, "dial-back: check-in", Unregistered, (60, 2), "one lookup in memory");
     /// An application to join a private mesh, or a check whether the sender is a member.
     ADMISSION = on_lane(lanes::ADMISSION, "admission", Unregistered, (120, 4), "checking one signature; with a valid invitation, three more and one transaction");
     /// Certified blocks.

@@ -237,6 +237,10 @@ impl ApiState {
             self.ledger().reader().upgrade_warning(),
         ));
         warnings.extend(super::slowness::warnings(self));
+        let copy = self
+            .copy_report()
+            .and_then(|report| report.warning(clock::monotonic()));
+        warnings.extend(about(Kind::Unreachable, copy));
         warnings.extend(super::versions::warnings(self, &members));
         let now = TimeMs(clock::wall_ms());
         warnings.extend(about(

@@ -13,7 +13,7 @@ use mesh30k_ledger::types::{AccountId, NodeId, TimeMs};
 use mesh30k_membership::duties::DutyHandle;
 use mesh30k_membership::mesh::MeshHandle;
 use mesh30k_membership::private::RemovalWatch;
-use mesh30k_membership::reachability::{Reachability, ReachabilityWatch};
+use mesh30k_membership::reachability::{CopyReport, CopyWatch, Reachability, ReachabilityWatch};
 use mesh30k_models::Gateway;
 use mesh30k_models::conversation::ConversationStore;
 use mesh30k_models::serving::Serving;
@@ -79,6 +79,7 @@ pub struct ApiParts {
     pub control: Control,
     /// Results of the reachability checks.
     pub findings: ReachabilityWatch,
+    pub copy_reports: CopyWatch,
     /// The members of a private mesh that have recovered it without this node.
     pub removal: RemovalWatch,
     /// Prometheus metrics.
@@ -182,6 +183,10 @@ impl ApiState {
     /// Returns the cell that holds the node's mesh components once they are running.
     pub(super) fn member_cell(&self) -> Arc<OnceLock<Member>> {
         Arc::clone(&self.0.member)
+    }
+
+    pub(super) fn copy_report(&self) -> Option<CopyReport> {
+        *self.0.copy_reports.borrow()
     }
 
     pub(super) fn replay(&self) -> &str {

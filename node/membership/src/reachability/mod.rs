@@ -18,10 +18,12 @@
 //! sponsors an address change still dials the new address itself, so a lying hub cannot put a false
 //! address on the ledger.
 //!
-//! A private mesh has other witnesses and publishes more addresses; see `private.rs`.
+//! A private mesh has other witnesses and publishes more addresses; see `private.rs`. The same lane
+//! detects a second copy of this node; see `copies.rs`.
 //!
 //! See docs/guides/joining.md.
 
+mod copies;
 mod finding;
 mod interfaces;
 mod port_mapping;
@@ -44,6 +46,7 @@ use mesh30k_runtime::{lanes, shared_tick};
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
+pub use self::copies::{CopyReport, CopyWatch};
 pub use self::finding::Reachability;
 use self::interfaces::scope_of_address;
 pub use self::interfaces::{LocalAddress, address_rows, best_addresses, local_addresses};
@@ -84,7 +87,7 @@ pub fn start(
     control: &Control,
     settings: &P2pSettings,
     stop: &CancellationToken,
-) -> Result<ReachabilityWatch, AcceptError> {
+) -> Result<(ReachabilityWatch, CopyWatch), AcceptError> {
     let (found, findings) = watch::channel(None);
     let announced = settings.announce.clone();
     let may_map_ports = settings.port_mapping;
@@ -95,17 +98,24 @@ pub fn start(
         may_map_ports,
         found,
     };
-    let kept = (asker, control.accept(lanes::DIAL_BACK)?, stop.clone());
-    spawn_restarted("reachability", kept, |(asker, inbox, stop)| {
+    let (reports, copy_reports) = watch::channel(None);
+    let kept = (
+        asker,
+        reports,
+        control.accept(lanes::DIAL_BACK)?,
+        stop.clone(),
+    );
+    spawn_restarted("reachability", kept, |(asker, reports, inbox, stop)| {
         Box::pin(async {
             tokio::select! {
                 () = stop.cancelled() => {}
                 () = asker.run() => {}
+                () = copies::keep_checking_in(&asker.ledger, &asker.control, reports) => {}
                 () = server::serve(inbox, &asker.ledger, &asker.control) => {}
             }
         })
     });
-    Ok(findings)
+    Ok((findings, copy_reports))
 }
 
 fn connected_hubs(hubs: &Hubs) -> BTreeSet<PeerId> {

@@ -9,6 +9,7 @@ use mesh30k_p2p::{Control, Inbox, Multiaddr, PeerInfo, Undecodable, dial_back, i
 use mesh30k_runtime::{access, supervise};
 use tokio::sync::Semaphore;
 
+use super::copies::CheckIns;
 use super::wire::{DialBackRequest, DialBackResponse};
 
 /// Maximum number of concurrent dial-backs.
@@ -17,6 +18,7 @@ const AT_ONCE_MAX: usize = 64;
 /// Serves dial-back requests until the network shuts down.
 pub(super) async fn serve(inbox: &mut Inbox, ledger: &LedgerHandle, control: &Control) {
     let places = Arc::new(Semaphore::new(AT_ONCE_MAX));
+    let mut check_ins = CheckIns::default();
     while let Some(mut inbound) = inbox.recv().await {
         let Some(question) = inbound.decode(parse) else {
             continue;
@@ -24,6 +26,17 @@ pub(super) async fn serve(inbox: &mut Inbox, ledger: &LedgerHandle, control: &Co
         let Some(reply) = inbound.reply.take() else {
             continue;
         };
+        if let DialBackRequest::CheckIn(instance) = question {
+            if let Err(over) = inbound.admit(&access::CHECK_IN.quota) {
+                reply.refuse(&over.to_string());
+                continue;
+            }
+            let node = ledger.reader().roster().node_of(&inbound.peer);
+            let has_copy = node.is_some_and(|node| check_ins.record(node, instance));
+            reply.send(postcard::to_stdvec(&has_copy).unwrap_or_default().into());
+            continue;
+        }
+
         let admit = || {
             let pass = inbound
                 .admit(&access::DIAL_BACK.quota)

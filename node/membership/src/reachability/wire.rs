@@ -11,6 +11,8 @@ pub enum DialBackRequest {
     Ports(Vec<u16>),
     /// Dial these multiaddresses, taken from the requester's configuration.
     Announced(Vec<String>),
+    /// Record the requester's instance number. The answer is whether it has a second copy.
+    CheckIn(u64),
 }
 
 /// A validator's dial-back result.
@@ -28,6 +30,7 @@ impl DialBackRequest {
         match self {
             Self::Ports(ports) => ports.iter().filter_map(at).collect(),
             Self::Announced(addresses) => addresses.clone(),
+            Self::CheckIn(_) => Vec::new(),
         }
     }
 }

@@ -4,6 +4,7 @@
 use mesh30k_api::members::MemberList;
 use mesh30k_tests::cli::{Shell, unwrapped};
 use mesh30k_tests::internet::{Internet, Machine};
+use mesh30k_tests::member::Member;
 
 const READY: &str = "Ctrl-C stops the node";
 
@@ -69,4 +70,21 @@ fn machines_with_one_home_each_become_a_member() {
     let renamed = shell.paste("renamed", rename);
     renamed.wait_for(READY);
     assert_eq!(own_name(&ben), "ben");
+}
+
+#[test]
+fn both_copies_of_a_cloned_member_say_so() {
+    let ana = Member::init("ana");
+    let mut ben = ana.add("ben");
+    let mut clone = Member::new("ben");
+    ben.node.take().unwrap().interrupt();
+    clone
+        .shell
+        .script_ok(&format!("cp -a {} copy", ben.dir().display()));
+
+    ben.resume();
+    ben.wait_ready();
+    clone.start("join", "--dir copy");
+    ben.prints("status", "second copy of this node");
+    clone.prints("doctor", "second copy of this node");
 }
