@@ -12,6 +12,7 @@ mod incompatible;
 mod invitations;
 mod models;
 mod nat;
+mod power_cut;
 mod pruning;
 mod recovery;
 mod rolling_upgrade;

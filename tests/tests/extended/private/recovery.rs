@@ -229,3 +229,39 @@ fn removed_validator_does_not_undo_a_recovery_through_another_member() {
     ben.resume();
     ben.prints("status", "member cleo does not follow");
 }
+
+#[test]
+#[ignore = "restarts both members twice: make soak"]
+fn member_keeps_its_branch_after_a_disk_snapshot_until_its_owner_accepts() {
+    let mut ana = Member::init("ana");
+    let mut ben = ana.add("ben");
+    ana.node = None;
+    ana.shell.script_ok("cp -a data snapshot");
+    ana.resume();
+    ana.wait_ready();
+    ben.shell.run_ok("gov propose text undone");
+    ana.node = None;
+    let height = ben.api().status().unwrap().final_height;
+    ben.node = None;
+
+    // The recovery will start above ben's last block, so it does not show that it drops any.
+    ana.shell.script_ok("rm -r data && mv snapshot data");
+    ana.resume();
+    ana.wait_ready();
+    while ana.api().status().unwrap().final_height <= height.next() {
+        ana.invite("");
+    }
+    ben.resume();
+    for member in [&ana, &ben] {
+        member.prints("status", "the ledger has forked");
+    }
+
+    ana.shell.run_ok("node recover --force --yes");
+    ben.prints("status", "node recover --accept ana");
+    ben.prints("gov list", "undone");
+    ben.shell.run_ok("node recover --accept ana --yes");
+    ben.node.take().unwrap().ended_within(OUTCOME_TIMEOUT);
+    ben.resume();
+    ben.wait_ready();
+    ben.run_remote_task("reunited");
+}

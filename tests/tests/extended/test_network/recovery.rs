@@ -76,6 +76,18 @@ impl Network {
         )
     }
 
+    /// Checks that the stranger's node keeps its `balance` until its owner accepts the restart.
+    fn stranger_accepts(&mut self, balance: Uftns) {
+        status_says(&self.stranger, "run `mesh30k node recover --accept`");
+        assert_eq!(self.stranger.account().balance_uftns, balance);
+        self.stranger.shell.run_ok("node recover --accept --yes");
+        self.laptop.take().unwrap().ended();
+        self.laptop = Some(self.stranger.starts("mesh30k join"));
+        self.laptop.as_ref().unwrap().wait_for(READY);
+        assert!(self.stranger.account().balance_uftns < balance);
+        self.pay_stranger();
+    }
+
     fn lose_disk_and_restore(&mut self) {
         self.server = None;
         fs::remove_dir_all(self.server_dir()).unwrap();
@@ -125,6 +137,34 @@ fn restored_founder_fetches_the_newest_blocks_and_continues() {
     assert_eq!(output.trim(), "RESTORED");
 }
 
+/// The server stays behind the stranger, so block sync shows the fork to neither.
+#[test]
+fn both_sides_name_the_fork_after_a_disk_snapshot_and_reunite() {
+    let mut network = Network::launch();
+    network.server = None;
+    network.founder.shell.script_ok("cp -a data snapshot");
+    network.server = Some(network.founder.starts("mesh30k join"));
+    network.wait_until_founder_votes();
+    let [.., after_snapshot] = [(); 8].map(|()| network.pay_stranger());
+    network.laptop = None;
+    network.server = None;
+    network
+        .founder
+        .shell
+        .script_ok("rm -r data && mv snapshot data");
+    network.server = Some(network.founder.starts("mesh30k join"));
+    network.wait_until_founder_votes();
+    network.founder.shell.run_ok("wallet send 0.001 node:2");
+
+    network.laptop = Some(network.stranger.starts("mesh30k join"));
+    for side in [&network.founder, &network.stranger] {
+        status_says(side, "the ledger has forked");
+    }
+    status_says(&network.founder, "`mesh30k node recover --force`");
+    network.founder.shell.run_ok("node recover --force --yes");
+    network.stranger_accepts(after_snapshot);
+}
+
 #[test]
 #[ignore = "waits for three recoveries: make soak"]
 fn founder_repairs_a_damaged_file_without_a_command() {
@@ -164,14 +204,7 @@ fn node_that_missed_the_restore_keeps_its_final_blocks_until_its_owner_agrees() 
     network.founder.shell.run_ok("node recover --yes");
 
     network.laptop = Some(network.stranger.starts("mesh30k join"));
-    status_says(&network.stranger, "run `mesh30k node recover --accept`");
-    assert_eq!(network.stranger.account().balance_uftns, after_backup);
-    network.stranger.shell.run_ok("node recover --accept --yes");
-    network.laptop.take().unwrap().ended();
-    network.laptop = Some(network.stranger.starts("mesh30k join"));
-    network.laptop.as_ref().unwrap().wait_for(READY);
-    assert!(network.stranger.account().balance_uftns < after_backup);
-    network.pay_stranger();
+    network.stranger_accepts(after_backup);
 }
 
 #[test]
