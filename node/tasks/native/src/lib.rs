@@ -144,3 +144,13 @@ pub fn helper_main() -> ! {
     }
     std::process::exit(1)
 }
+
+/// Suspends a part's processes without waiting for its helper.
+#[cfg_attr(
+    not(target_os = "linux"),
+    allow(unused_variables, reason = "only Linux runs native jobs")
+)]
+fn suspend(tree: protocol::ProcessTree) {
+    #[cfg(target_os = "linux")]
+    linux::suspend(tree);
+}

@@ -34,11 +34,11 @@ use crate::live_files::{FileQueries, Responder};
 use crate::part_dir::{PartDir, log_path};
 use crate::portal::Portal;
 use crate::protocol::{
-    Features, HostPath, Launch, NativeExecution, Reply, Request, RunUsage, SentTree, TreeSource,
-    frame, receive,
+    Features, HostPath, Launch, NativeExecution, ProcessTree, Reply, Request, RunUsage, SentTree,
+    TreeSource, frame, receive,
 };
 use crate::snapshot::SnapshotNews;
-use crate::{DELEGATED_VARIABLE, descriptors};
+use crate::{DELEGATED_VARIABLE, descriptors, suspend};
 
 /// A helper exits after it has been idle for one to two times this long.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(10);
@@ -260,6 +260,7 @@ impl Helper {
             frames.extend(frame(&Request::Suspend(true))?);
         }
         self.requests.write_all(&frames).await?;
+        let mut processes: Option<ProcessTree> = None;
         loop {
             // Both of these are safe to cancel.
             let change = tokio::select! {
@@ -270,6 +271,10 @@ impl Helper {
             let request = match change {
                 Some(request) => request,
                 None => match receive(&mut self.replies).await? {
+                    Reply::Supervising(tree) => {
+                        processes = Some(tree);
+                        continue;
+                    }
                     Reply::Ready => {
                         controls
                             .progress
@@ -316,6 +321,10 @@ impl Helper {
                     Reply::Features(_) => return Err(io::ErrorKind::InvalidData.into()),
                 },
             };
+            // The helper reads no request while it writes the job's log to a hanging disk.
+            if let (Request::Suspend(true), Some(tree)) = (&request, processes) {
+                suspend(tree);
+            }
             self.requests.write_all(&frame(&request)?).await?;
         }
     }

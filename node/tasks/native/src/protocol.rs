@@ -146,6 +146,13 @@ pub(crate) struct SentTree {
     pub(crate) files: BTreeMap<Hash, HostPath>,
 }
 
+/// The process ids with which the node can find a part's processes.
+#[derive(Clone, Copy, Debug, BorshSerialize, BorshDeserialize)]
+pub(crate) struct ProcessTree {
+    pub(crate) helper: i32,
+    pub(crate) init: i32,
+}
+
 #[derive(BorshSerialize, BorshDeserialize)]
 pub(crate) enum Reply {
     Features(Features),
@@ -165,6 +172,8 @@ pub(crate) enum Reply {
     /// stdin.
     Portal(Result<(), Failure>),
     Ended(Result<NativeExecution, Failure>),
+    /// The program has started.
+    Supervising(ProcessTree),
 }
 
 /// The optional kernel features that a helper can use.

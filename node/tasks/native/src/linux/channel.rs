@@ -28,6 +28,8 @@ pub(super) struct Channel {
 #[derive(Clone, Copy, Default)]
 pub(super) struct Wanted {
     pub(super) is_suspended: bool,
+    /// Set if the node has suspended or resumed the part since the supervisor last looked.
+    pub(super) has_toggled: bool,
     pub(super) is_stopped: bool,
     pub(super) start_at: Option<BootTimeUs>,
     /// Set until the node has got the portal's socket.
@@ -69,7 +71,10 @@ impl Channel {
     /// Waits for a request. Records it in [`Self::wanted`], or returns it if it is an answer.
     pub(super) fn wait(&mut self) -> Result<Option<Request>, Failure> {
         match self.receive()?.ok_or_else(cancelled)? {
-            Request::Suspend(is_suspended) => self.wanted.is_suspended = is_suspended,
+            Request::Suspend(is_suspended) => {
+                self.wanted.is_suspended = is_suspended;
+                self.wanted.has_toggled = true;
+            }
             Request::StartAt { boot_us } => self.wanted.start_at = Some(BootTimeUs(boot_us)),
             Request::Stop { is_suspended } => {
                 self.wanted = Wanted {

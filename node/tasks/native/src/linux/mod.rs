@@ -54,6 +54,7 @@ use rustix::fs::Mode;
 use rustix::process::{self, Resource, Rlimit};
 
 use self::channel::Channel;
+pub(crate) use self::processes::suspend;
 use self::sandbox::{Host, Sandbox};
 use crate::protocol::{Features, Reply, Request};
 

@@ -11,6 +11,7 @@ use mesh30k_types::failure::Failure;
 use rustix::process::{Pid, Signal, getpid, kill_process, kill_process_group};
 
 use super::sys::{self, Children};
+use crate::protocol::ProcessTree;
 
 /// The unit of times in `/proc` (`USER_HZ`).
 const TICK_US: u64 = 10_000;
@@ -140,8 +141,22 @@ pub(super) fn descends_from(pid: i32, ancestor: Pid) -> bool {
 /// Signals every process below `root` and its group. A group's signal also reaches children that
 /// are being forked. Returns whether there was a process.
 pub(super) fn signal_all(root: Pid, signal: Signal) -> bool {
+    signal_below(root, getpid(), signal)
+}
+
+/// Suspends a part from outside its helper. Only the helper continues it.
+pub(crate) fn suspend(tree: ProcessTree) {
+    // Init may have ended, and another process may have its id.
+    if let (Some(helper), Some(init)) = (Pid::from_raw(tree.helper), Pid::from_raw(tree.init))
+        && descends_from(tree.init, helper)
+    {
+        signal_below(init, helper, Signal::STOP);
+    }
+}
+
+fn signal_below(root: Pid, helper: Pid, signal: Signal) -> bool {
     // The helper leads its own group, and the group -1 would mean every process of the user.
-    let mut done_groups = BTreeSet::from([getpid().as_raw_pid(), 1]);
+    let mut done_groups = BTreeSet::from([helper.as_raw_pid(), 1]);
     let mut has_found = false;
     visit(root, |process| {
         has_found = true;

@@ -27,7 +27,7 @@ use super::processes::{self, Process, Worker};
 use super::spawn::{self, Init, Program};
 use super::workspace::{DiskMeter, Workspace};
 use super::{changes, cpu, sys};
-use crate::protocol::{self, CHECKPOINT_GRACE, Launch, Reply, RunUsage, STOP_GRACE};
+use crate::protocol::{self, CHECKPOINT_GRACE, Launch, ProcessTree, Reply, RunUsage, STOP_GRACE};
 
 const TICK: Duration = Duration::from_millis(50);
 /// The processes that a program leaves behind get this long to finish.
@@ -325,6 +325,11 @@ impl Supervisor<'_> {
         self.send_snapshot_news()?;
         let mut previous = sys::time(ClockId::Monotonic);
         let mut next_tick = previous + TICK;
+        self.channel.send(&Reply::Supervising(ProcessTree {
+            helper: rustix::process::getpid().as_raw_pid(),
+            init: self.init.pid.as_raw_pid(),
+        }))?;
+
         loop {
             let has_report = self.wait(next_tick.saturating_sub(previous))?;
             let now = sys::time(ClockId::Monotonic);
@@ -619,7 +624,9 @@ impl Supervisor<'_> {
                 return Ok(self.state.phase.cause());
             }
         }
-        if wanted.is_suspended != self.state.is_suspended {
+        // The node stops the processes itself, even for a suspension that has already ended.
+        let has_toggled = std::mem::take(&mut self.channel.wanted.has_toggled);
+        if has_toggled || wanted.is_suspended != self.state.is_suspended {
             self.state.is_suspended = wanted.is_suspended;
             processes::signal_all(
                 self.init.pid,
