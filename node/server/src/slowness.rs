@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use mesh30k_api::diagnosis::FindingKind as Kind;
 use mesh30k_consensus::storage::SyncTime;
+use mesh30k_consensus::storage::blocking::disk_wait;
 use mesh30k_ledger::types::NodeId;
 
 use super::alerts::ReportedProblem;
@@ -26,14 +27,17 @@ pub(super) fn warnings(state: &ApiState) -> Vec<ReportedProblem> {
         .filter(|info| info.reserved)
         .filter_map(|info| Some((info.rtt?, roster.node_of(&info.peer)?)));
 
-    let disk = slow_disk(reader.store().sync_time()).map(|text| (Kind::Disk, text));
+    // If a write hangs, its fsync never starts.
+    let mut time = reader.store().sync_time();
+    time.running = time.running.max(disk_wait());
+    let disk = slow_disk(time).map(|text| (Kind::Disk, text));
     let links = slow_links(round_trips.collect()).map(|text| (Kind::Unreachable, text));
     disk.into_iter().chain(links).collect()
 }
 
 fn slow_disk(time: SyncTime) -> Option<String> {
     let measured = if time.running >= HANGING_FSYNC {
-        format!("an fsync has been running for {} s", time.running.as_secs())
+        format!("a write has been running for {} s", time.running.as_secs())
     } else if time.recent >= SLOW_FSYNC {
         format!("an fsync takes {} ms", time.recent.as_millis())
     } else {
