@@ -135,7 +135,6 @@ impl Timing {
     pub fn private() -> Self {
         Self {
             ping_interval: Duration::from_secs(30),
-            handshake: Duration::from_secs(5),
             redial_max: Duration::from_secs(1),
             ..Self::default()
         }

@@ -21,6 +21,7 @@ use crate::lane::hub::Hub;
 use crate::lane::{Inbox, Lane};
 use crate::rate_limit::{Permit, RateLimit, RateLimitError};
 use crate::remote::{PeerClass, Remote};
+use crate::round_trip::UNMEASURED_TIMEOUT;
 use crate::task_members::MemberAddresses;
 use crate::version::{Incompatible, Version};
 
@@ -68,16 +69,29 @@ impl Control {
 
     /// Sends a request and waits for the response, connecting first if necessary.
     ///
+    /// `service_time` is how long the peer may work on the request or hold it. The timeout adds
+    /// [`Self::round_trip_timeout`] and the time to upload the request. It does not run during a dial,
+    /// unless the peer is known to be offline. It starts again when the stream opens and while
+    /// responses arrive, but a request lasts at most eight timeouts (64 on a bulk lane). A caller
+    /// with a deadline of its own drops the future.
+    ///
     /// # Errors
-    /// See [`RequestError`]. Failed requests are not retried.
+    /// See [`RequestError`]. A failed request is logged and counted, and is not retried.
     pub async fn request(
         &self,
         peer: PeerId,
         lane: Lane,
         body: Bytes,
-        timeout: Duration,
+        service_time: Duration,
     ) -> Result<Bytes, RequestError> {
-        self.0.hub.request(peer, lane, body, timeout).await
+        self.0.hub.request(peer, lane, body, service_time).await
+    }
+
+    /// Returns how long one exchange of small messages with a peer may spend on the network, with
+    /// two TCP retransmissions. This is 0.4 s on a LAN, 3 s without a measurement, and at most 10 s.
+    pub fn round_trip_timeout(&self, peer: &PeerId) -> Duration {
+        self.peer(peer)
+            .map_or(UNMEASURED_TIMEOUT, |info| info.round_trip_timeout)
     }
 
     /// Queues a notice: a one-way message that gets no response. It is sent once a stream is open.

@@ -66,7 +66,7 @@ counters! {
         /// Number of outgoing one-way messages dropped. The causes are a full queue, an unreachable
         /// peer or a failed stream.
         notices_dropped,
-        /// Number of outgoing requests that failed without a response.
+        /// Number of outgoing requests that timed out, were refused or failed otherwise.
         requests_failed,
         /// Number of incoming one-way messages dropped because the inbox was full.
         inbox_dropped,

@@ -16,9 +16,11 @@ use crate::config::STREAMS_MAX;
 use crate::directory::PeerInfo;
 use crate::{resolver, transport};
 
-/// Timeout for a dial-back. It is needed because a NAT router may drop the connection attempt
-/// silently.
-pub const DIAL_BACK_TIMEOUT: Duration = Duration::from_secs(2);
+/// The longest timeout of a dial-back. One is needed because a NAT router may drop the connection
+/// attempt silently.
+pub const DIAL_BACK_TIMEOUT: Duration = Duration::from_secs(8);
+/// The part of the timeout that does not depend on the distance. It covers a lost SYN.
+const TIMEOUT_BASE: Duration = Duration::from_millis(1_200);
 /// Maximum number of addresses tried per dial-back.
 const ADDRESSES_MAX: usize = 4;
 
@@ -50,7 +52,11 @@ pub async fn dial_back(peer: &PeerInfo, addresses: &[Multiaddr]) -> bool {
         }
         Some(tries.any(std::future::ready).await)
     };
-    tokio::time::timeout(DIAL_BACK_TIMEOUT, search).await == Ok(Some(true))
+
+    // TCP and Noise each need an exchange.
+    let handshakes = peer.round_trip_timeout * 2;
+    let timeout = (TIMEOUT_BASE + handshakes).min(DIAL_BACK_TIMEOUT);
+    tokio::time::timeout(timeout, search).await == Ok(Some(true))
 }
 
 /// Dials from a new source port with a temporary key, and returns the remote peer id.

@@ -31,8 +31,10 @@ pub struct PeerInfo {
     pub address: Multiaddr,
     /// The version that the peer has announced. `None` until it has, and for a guest.
     pub version: Option<Version>,
-    /// Round-trip time of the last ping.
+    /// The smoothed round-trip time of pings. `None` until the first is answered.
     pub rtt: Option<Duration>,
+    /// See [`crate::Control::round_trip_timeout`].
+    pub round_trip_timeout: Duration,
     /// Whether the peer is reserved, which means that the node keeps it connected.
     pub reserved: bool,
     /// Number of connections to the peer. It exceeds 1 only while a duplicate is being closed, or

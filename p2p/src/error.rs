@@ -97,7 +97,7 @@ pub enum RequestError {
     /// The peer's version is too far from this node's. Nothing was sent.
     #[error("the peer {0}")]
     Incompatible(Incompatible),
-    /// No response arrived in time.
+    /// No response arrived in time. `after` is the service time, without the network's share.
     #[error("no response on lane {lane} from {peer} within {after:?}")]
     Timeout {
         peer: PeerId,
@@ -111,6 +111,9 @@ pub enum RequestError {
     /// The peer refused the request.
     #[error("peer refused the request: {reason}")]
     Refused { reason: String },
+    /// The caller cannot decode the response.
+    #[error("the peer's response is malformed: {reason}")]
+    Malformed { reason: String },
     /// The local send queue for this peer and lane is full.
     #[error("send queue of lane {lane} to {peer} is full")]
     QueueFull { peer: PeerId, lane: &'static str },

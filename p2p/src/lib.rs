@@ -146,6 +146,7 @@ mod redial;
 mod relays;
 mod remote;
 mod resolver;
+mod round_trip;
 mod shares;
 mod sockets;
 mod spawn;

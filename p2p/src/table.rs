@@ -10,6 +10,7 @@ use libp2p::{Multiaddr, PeerId};
 use crate::address::is_relayed;
 use crate::clock::Instant;
 use crate::directory::{Direction, PeerInfo};
+use crate::round_trip::{RoundTrip, UNMEASURED_TIMEOUT};
 use crate::version::Version;
 
 /// Number of consecutive ping failures after which a connection is closed.
@@ -43,7 +44,8 @@ struct Entry {
     restarted_at: Option<Instant>,
     /// Whether the identify timeout has expired and the connections are being closed.
     overdue: bool,
-    rtt: Option<Duration>,
+    /// The estimate, and the connection on which it was measured.
+    round_trip: Option<(ConnectionId, RoundTrip)>,
     version: Option<Version>,
 }
 
@@ -243,8 +245,15 @@ impl Table {
         let Some(entry) = self.peers.get_mut(peer) else {
             return false;
         };
-        if rtt.is_some() && entry.active().is_some_and(|active| active.id == id) {
-            entry.rtt = rtt;
+        if let Some(sample) = rtt
+            && entry.active().is_some_and(|active| active.id == id)
+        {
+            // Another connection may take another path, so its estimate starts afresh.
+            let before = entry
+                .round_trip
+                .filter(|(measured, _)| *measured == id)
+                .map(|(_, estimate)| estimate);
+            entry.round_trip = Some((id, RoundTrip::updated(before, sample)));
         }
         let Some(connection) = entry.connections.iter_mut().find(|c| c.id == id) else {
             return false;
@@ -266,7 +275,10 @@ impl Table {
             direction: active.direction,
             address: active.address.clone(),
             version: entry.version,
-            rtt: entry.rtt,
+            rtt: entry.round_trip.map(|(_, estimate)| estimate.smoothed),
+            round_trip_timeout: entry
+                .round_trip
+                .map_or(UNMEASURED_TIMEOUT, |(_, estimate)| estimate.timeout()),
             reserved,
             connections: entry.connections.len(),
         })

@@ -13,9 +13,11 @@ use tokio_util::sync::CancellationToken;
 use tracing::Instrument as _;
 
 use super::outbound::Worker;
+use super::progress::{RequestTimer, SharedProgress};
 use super::queue::{Outgoing, QueueReceiver, QueueSender, queue};
 use super::{Lane, Traffic, inbound};
 use crate::activity::Activity;
+use crate::clock;
 use crate::command::{Command, Report, Violation};
 use crate::counters::Live;
 use crate::directory::Directory;
@@ -25,6 +27,7 @@ use crate::lane::inbox::{self, Inbox};
 use crate::logging::{bounded, peer_span};
 use crate::rate_limit::RateLimits;
 use crate::remote::{PeerClass, PeerClassifier};
+use crate::round_trip::UNMEASURED_TIMEOUT;
 use crate::spawner::{Spawner, TaskKind};
 use crate::streams::Streams;
 use crate::version::Version;
@@ -70,7 +73,26 @@ impl Hub {
         peer: PeerId,
         lane: Lane,
         body: Bytes,
-        timeout: Duration,
+        service_time: Duration,
+    ) -> Result<Bytes, RequestError> {
+        let started = clock::now();
+        let result = self.exchange(peer, lane, body, service_time).await;
+        if let Err(error) = &result {
+            let _span = peer_span(&peer).entered();
+            let elapsed = clock::now().saturating_duration_since(started);
+            let reason = error.to_string();
+            tracing::debug!(%lane, ?elapsed, reason = bounded(&reason), "request failed");
+            self.counters.lane(lane.name()).requests_failed.one();
+        }
+        result
+    }
+
+    async fn exchange(
+        self: &Arc<Self>,
+        peer: PeerId,
+        lane: Lane,
+        body: Bytes,
+        service_time: Duration,
     ) -> Result<Bytes, RequestError> {
         let max = lane.max_request_bytes();
         if body.len() > max {
@@ -83,41 +105,57 @@ impl Hub {
         if peer == self.local {
             return Err(RequestError::ToSelf);
         }
+
         let _in_flight = self.activity.begin(peer);
+        let bytes = body.len();
         let (answer, answered) = oneshot::channel();
-        self.send(
-            peer,
-            lane,
-            Outgoing {
-                body,
-                answer: Some(answer),
+        let progress = self
+            .send(
+                peer,
+                lane,
+                Outgoing {
+                    body,
+                    answer: Some(answer),
+                },
+            )
+            .map_err(|refused| match refused {
+                Refused::Full => RequestError::QueueFull {
+                    peer,
+                    lane: lane.name(),
+                },
+                Refused::Closed => RequestError::Closed,
+            })?;
+
+        let timer = RequestTimer::start(progress, clock::now(), lane, bytes);
+        tokio::select! {
+            biased;
+            answer = answered => match answer {
+                Ok(result) => result,
+                Err(_) if self.directory.is_closed() => Err(RequestError::Closed),
+                Err(_) => Err(RequestError::Lost),
             },
-        )
-        .map_err(|refused| match refused {
-            Refused::Full => RequestError::QueueFull {
+            () = self.expiry(peer, &timer, service_time) => Err(RequestError::Timeout {
                 peer,
                 lane: lane.name(),
-            },
-            Refused::Closed => RequestError::Closed,
-        })?;
-        match tokio::time::timeout(timeout, answered).await {
-            Ok(Ok(result)) => {
-                if let Err(RequestError::Refused { reason }) = &result {
-                    let _span = peer_span(&peer).entered();
-                    tracing::debug!(%lane, reason = bounded(reason), "peer refused a request");
-                }
-                result
+                after: service_time,
+            }),
+        }
+    }
+
+    /// Completes when a request has timed out.
+    async fn expiry(&self, peer: PeerId, timer: &RequestTimer, service_time: Duration) {
+        let mut remaining = service_time;
+        loop {
+            tokio::time::sleep(remaining).await;
+            let network_time = match self.directory.info(&peer) {
+                Some(info) => info.round_trip_timeout,
+                None if timer.is_connecting() => UNMEASURED_TIMEOUT,
+                None => return,
+            };
+            remaining = timer.remaining(clock::now(), service_time.saturating_add(network_time));
+            if remaining.is_zero() {
+                return;
             }
-            Ok(Err(_)) => Err(if self.directory.is_closed() {
-                RequestError::Closed
-            } else {
-                RequestError::Lost
-            }),
-            Err(_) => Err(RequestError::Timeout {
-                peer,
-                lane: lane.name(),
-                after: timeout,
-            }),
         }
     }
 
@@ -140,6 +178,7 @@ impl Hub {
         }
         self.activity.touch(peer);
         self.send(peer, lane, Outgoing { body, answer: None })
+            .map(drop)
             .map_err(|refused| match refused {
                 Refused::Full => {
                     self.counters.lane(lane.name()).notices_dropped.one();
@@ -154,7 +193,12 @@ impl Hub {
 
     /// Queues a message, starting a worker if needed. The lock is held throughout, so that the
     /// worker cannot exit between the lookup and the send.
-    fn send(self: &Arc<Self>, peer: PeerId, lane: Lane, outgoing: Outgoing) -> Result<(), Refused> {
+    fn send(
+        self: &Arc<Self>,
+        peer: PeerId,
+        lane: Lane,
+        outgoing: Outgoing,
+    ) -> Result<SharedProgress, Refused> {
         let mut workers = self.workers.lock();
         if self.directory.is_closed() {
             return Err(Refused::Closed);
@@ -175,7 +219,8 @@ impl Hub {
         let Some(sender) = workers.get(&key) else {
             return Err(Refused::Closed);
         };
-        sender.try_send(outgoing).map_err(|_| Refused::Full)
+        sender.try_send(outgoing).map_err(|_| Refused::Full)?;
+        Ok(Arc::clone(&sender.progress))
     }
 
     /// Removes an idle worker. Returns `false` if new work has arrived in the meantime.

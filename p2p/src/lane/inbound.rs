@@ -40,7 +40,7 @@ const MAX_STREAMS_PER_PEER: usize = 4;
 /// wait in the stream, so that a long pipeline does not fill the buffers with its responses.
 const BULK_IN_FLIGHT_MAX: usize = 8;
 /// Timeout for the peer of a new inbound stream to complete the identify protocol.
-const VERIFY_TIMEOUT: Duration = Duration::from_secs(5);
+const VERIFY_TIMEOUT: Duration = Duration::from_secs(10);
 /// Number of loop iterations after which the task yields.
 const BUDGET_STEPS: u32 = 64;
 

@@ -11,8 +11,10 @@ use futures::{AsyncRead, AsyncWrite};
 
 use super::buffer_budget::{BufferBudget, BufferReservation};
 use super::frame::{Decoder, Encoder, Frame, FrameError, Kind};
+use super::progress::SharedProgress;
 use super::shared_buffers::StreamProgress;
 use super::stall_timer::StallTimer;
+use crate::clock;
 use crate::remote::Remote;
 
 /// Write buffer high watermark. Above it, no new work is accepted. This backpressure bounds memory
@@ -61,6 +63,8 @@ pub(crate) struct Link<S> {
     /// because they receive only responses to this node's requests.
     room: Option<(BufferBudget, Arc<StreamProgress>, Remote)>,
     reservation: Option<BufferReservation>,
+    /// Tells the requests of an outbound stream that responses are arriving.
+    requests: Option<SharedProgress>,
     stall_timeout: Duration,
     until_written: StallTimer,
     /// The bytes written since `until_written` was last renewed.
@@ -79,6 +83,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Link<S> {
             unflushed: false,
             room: None,
             reservation: None,
+            requests: None,
             stall_timeout,
             until_written: StallTimer::default(),
             progress_bytes: 0,
@@ -96,6 +101,13 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Link<S> {
     ) -> Self {
         Self {
             room: Some((buffers, progress, remote)),
+            ..self
+        }
+    }
+
+    pub(super) fn reporting_to(self, requests: SharedProgress) -> Self {
+        Self {
+            requests: Some(requests),
             ..self
         }
     }
@@ -185,6 +197,11 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Link<S> {
                 self.until_framed.renew();
             }
             self.record_progress(got);
+            if got > 0
+                && let Some(requests) = &self.requests
+            {
+                requests.lock().on_received(clock::now(), got);
+            }
             if read.is_pending() && !self.decoder.is_empty() {
                 let more_s = self.decoder.frame_bytes() / SLOWEST_BYTES_PER_S;
                 let span = self.stall_timeout.saturating_add(Duration::from_secs(

@@ -21,6 +21,7 @@
 //! - Queues are bounded in frames and in bytes. When an inbox is full, requests receive `Busy` and
 //!   notices are dropped.
 //! - Messages are never resent automatically.
+//! - Only the hub times requests out; see [`crate::Control::request`].
 //! - A server reads each message with [`Inbound::decode`], so every lane answers an unknown request
 //!   in the same way.
 
@@ -31,6 +32,7 @@ pub(crate) mod inbound;
 pub(crate) mod inbox;
 pub(crate) mod link;
 pub(crate) mod outbound;
+mod progress;
 pub(crate) mod queue;
 mod shared_buffers;
 mod stall_timer;

@@ -27,11 +27,14 @@ use crate::error::RequestError;
 use crate::spawner::TaskKind;
 use crate::streams::PeerStream;
 
-/// Time to wait for a connection before failing the queued requests.
-const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
+/// Time to wait for a connection before failing the queued requests. It covers a handshake
+/// and the identify protocol through a distant relay. A failed dial ends the wait earlier.
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(15);
 /// Timeout for opening a stream, including the `Ready` frame. `libp2p_stream` may otherwise wait
 /// indefinitely.
-const OPEN_TIMEOUT: Duration = Duration::from_secs(5);
+const OPEN_TIMEOUT: Duration = Duration::from_secs(10);
+/// A dead circuit holds up the direct connection that replaces it for at most this long.
+const HAND_OVER_TIMEOUT: Duration = Duration::from_secs(5);
 /// Number of streams that a connected peer may lose before the queued requests fail.
 const OPEN_ATTEMPTS: u32 = 6;
 const OPEN_RETRY: Backoff = Backoff::from_millis(10, 160);
@@ -86,6 +89,12 @@ impl Pending {
         self.last_id
     }
 
+    fn lose(self) {
+        for answer in self.answers.into_values() {
+            let _ = answer.send(Err(RequestError::Lost));
+        }
+    }
+
     /// Completes when no caller waits for a response.
     fn poll_settled(&mut self, cx: &mut Context<'_>) -> Poll<()> {
         if self
@@ -135,7 +144,9 @@ impl Worker {
 
     pub(crate) async fn run(mut self) {
         while let Some(first) = self.next_work().await {
-            match self.open().await {
+            let opened = self.open().await;
+            self.queue.progress.lock().is_connecting = false;
+            match opened {
                 Ok(link) => {
                     let opened = clock::now();
                     self.counters.streams_opened.one();
@@ -175,9 +186,14 @@ impl Worker {
 
     async fn open(&mut self) -> Result<Link<PeerStream>, RequestError> {
         let unreachable = RequestError::Unreachable { peer: self.peer };
+        let progress = Arc::clone(&self.queue.progress);
+        progress.lock().is_connecting = self.is_probably_online();
         timeout(CONNECT_TIMEOUT, self.connected())
             .await
             .map_err(|_| unreachable.clone())??;
+        progress.lock().advance(clock::now());
+        progress.lock().is_connecting = self.lane.is_bulk();
+
         // A healthy peer loses a new stream if another one arrives at the same moment, or if it
         // closes a duplicate connection. Nothing has been sent yet, so trying again is safe.
         let time_limit = OPEN_TIMEOUT + self.hub.streams.bulk_wait(self.lane);
@@ -185,7 +201,8 @@ impl Worker {
             for _ in 0..OPEN_ATTEMPTS {
                 if let Some(link) = self.try_open().await? {
                     self.retry.reset();
-                    return Ok(link);
+                    progress.lock().advance(clock::now());
+                    return Ok(link.reporting_to(progress));
                 }
                 tokio::time::sleep(self.retry.next_delay()).await;
                 if *self.reach.borrow() != Reach::Up {
@@ -195,6 +212,13 @@ impl Worker {
             Err(unreachable.clone())
         });
         opened.await.map_err(|_| unreachable.clone())?
+    }
+
+    /// Returns whether requests should wait for the end of a dial. The members of a private mesh stay
+    /// connected, so one without a connection is offline.
+    fn is_probably_online(&self) -> bool {
+        let is_member = self.hub.is_membership_closed && !self.hub.is_guest(&self.peer);
+        !is_member && !matches!(*self.reach.borrow(), Reach::Down { failures: 1.. })
     }
 
     /// Opens a stream and waits for its `Ready` frame. Returns `None` if the stream was lost.
@@ -295,7 +319,6 @@ impl Worker {
     fn fail(&self, work: Outgoing, error: &RequestError) {
         match work.answer {
             Some(answer) => {
-                self.counters.requests_failed.one();
                 // The caller may have timed out and dropped the receiver.
                 let _ = answer.send(Err(error.clone()));
             }
@@ -342,15 +365,8 @@ impl Worker {
                 tokio::task::yield_now().await;
             }
         };
-        self.lose(pending);
+        pending.lose();
         end
-    }
-
-    fn lose(&self, pending: Pending) {
-        for answer in pending.answers.into_values() {
-            self.counters.requests_failed.one();
-            let _ = answer.send(Err(RequestError::Lost));
-        }
     }
 
     /// Leaves a stream to a second worker, which takes no new work. Waits until the peer
@@ -365,8 +381,7 @@ impl Worker {
             TaskKind::Stream,
             drainer.drain(link, pending, is_read),
         );
-        // A dead circuit must not hold up the direct connection for long.
-        let _ = timeout(OPEN_TIMEOUT, was_read).await;
+        let _ = timeout(HAND_OVER_TIMEOUT, was_read).await;
         End::Moved
     }
 
@@ -405,7 +420,7 @@ impl Worker {
             }
             tokio::task::coop::consume_budget().await;
         }
-        self.lose(pending);
+        pending.lose();
         self.hub.directory.release(self.peer, self.reach);
     }
 

@@ -7,6 +7,7 @@ use std::task::{Context, Poll};
 use bytes::Bytes;
 use tokio::sync::{mpsc, oneshot};
 
+use super::progress::SharedProgress;
 use super::{Lane, OUTBOUND_QUEUE_FRAMES};
 use crate::error::RequestError;
 
@@ -51,24 +52,32 @@ impl Budget {
 /// The sending end, used by callers.
 pub(crate) struct QueueSender {
     sender: mpsc::Sender<Outgoing>,
+    pub(super) progress: SharedProgress,
     budget: Budget,
 }
 
 /// The receiving end, used by the worker.
 pub(crate) struct QueueReceiver {
     receiver: mpsc::Receiver<Outgoing>,
+    pub(super) progress: SharedProgress,
     budget: Budget,
 }
 
 pub(crate) fn queue(lane: Lane) -> (QueueSender, QueueReceiver) {
     let (sender, receiver) = mpsc::channel(OUTBOUND_QUEUE_FRAMES);
     let budget = Budget::new(lane.queue_bytes());
+    let progress = SharedProgress::default();
     (
         QueueSender {
             sender,
+            progress: Arc::clone(&progress),
             budget: budget.clone(),
         },
-        QueueReceiver { receiver, budget },
+        QueueReceiver {
+            receiver,
+            progress,
+            budget,
+        },
     )
 }
 

@@ -347,6 +347,7 @@ async fn late_response_after_timeout_is_harmless() {
             after: short
         })
     );
+    assert_eq!(a.control.counters().lanes["echo"].requests_failed, 1);
     let inbound = inbox.recv().await.unwrap();
     inbound.reply.unwrap().send(inbound.body);
     echo(inbox);
