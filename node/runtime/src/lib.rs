@@ -10,6 +10,7 @@
 //! | [`roster`] | an in-memory snapshot of the topology on the ledger |
 //! | [`hubs`] | node roles, and an ordinary node's connected hubs |
 //! | [`lanes`], [`access`] | lanes and gossip topics, with their access rules and rate limits |
+//! | [`request`] | typed requests to peers, with one table for each lane |
 //! | [`inbound`] | decoding of peers' messages, with tolerance for later versions |
 //! | [`budget`], [`fair_queue`] | backpressure on the work that one peer or address prefix causes |
 //! | [`raft`] | the process's Raft groups and their network transport |
@@ -33,6 +34,7 @@ pub mod output;
 pub mod priority;
 pub mod private_file;
 pub mod raft;
+pub mod request;
 pub mod roster;
 pub mod shared_tick;
 pub mod supervise;
