@@ -61,8 +61,14 @@ pub fn spawn(mut config: Config) -> Result<(Control, Events), SpawnError> {
         counters: Arc::clone(&counters),
     };
     let streams = streams::Behaviour::default();
-    let bulk = Bulk::start(&config, sockets, streams.direct_control(), shutdown)?;
     let directory = Arc::new(Directory::default());
+    let bulk = Bulk::start(
+        &config,
+        sockets,
+        streams.direct_control(),
+        Arc::clone(&directory),
+        shutdown,
+    )?;
     let mut swarm = behaviour::swarm(
         &config,
         message_ids.clone(),

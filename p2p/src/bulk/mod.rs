@@ -25,6 +25,7 @@ mod relay;
 use std::collections::HashMap;
 use std::io;
 use std::sync::Arc;
+use std::time::Duration;
 
 use libp2p::swarm::ConnectionId;
 use libp2p::{Multiaddr, PeerId, StreamProtocol, noise, yamux};
@@ -42,6 +43,7 @@ use self::relay::Relay;
 use crate::activity::Activity;
 use crate::address_prefix::AddressPrefix;
 use crate::config::{Config, Timing};
+use crate::directory::Directory;
 use crate::error::SpawnError;
 use crate::rate_limit::{RateLimitError, RateLimits};
 use crate::remote::{PeerClass, PeerClassifier, Remote};
@@ -53,6 +55,8 @@ use crate::spawner::TaskKind;
 const RETRY: Backoff = Backoff::from_millis(50, 300_000);
 /// Streams wait for this many retries, because a busy peer refuses some handshakes.
 const AWAITED_RETRIES: u32 = 4;
+/// Streams wait this long for a connection, besides its round trips. That allows for one lost SYN.
+const WAIT_MIN: Duration = Duration::from_secs(2);
 /// Maximum number of streams that wait for the acceptor of one lane.
 const BACKLOG_STREAMS: usize = 256;
 
@@ -126,6 +130,7 @@ pub(crate) struct Bulk {
     slots: Mutex<Pool>,
     rate_limits: RateLimits,
     classifier: PeerClassifier,
+    directory: Arc<Directory>,
     pub(crate) timing: Timing,
     shutdown: CancellationToken,
 }
@@ -136,6 +141,7 @@ impl Bulk {
         config: &Config,
         sockets: Sockets,
         signals: Control,
+        directory: Arc<Directory>,
         shutdown: CancellationToken,
     ) -> Result<Arc<Self>, SpawnError> {
         let noise =
@@ -155,6 +161,7 @@ impl Bulk {
             slots: Mutex::new(Pool::new(connection::SHARES)),
             rate_limits: RateLimits::default(),
             classifier: config.classifier.clone(),
+            directory,
             timing: config.timing,
             shutdown,
         });
@@ -234,7 +241,7 @@ impl Bulk {
 
     /// Returns a bulk connection, or starts to connect and returns the time until which to wait.
     fn demand(self: &Arc<Self>, main: &Arc<Main>) -> Result<Connection, Instant> {
-        let deadline = Instant::now() + self.timing.handshake;
+        let deadline = Instant::now() + self.wait_time(&main.peer);
         let mut found = Err(deadline);
         let must_connect = main.state.send_if_modified(|state| {
             found = match state.connections.last() {
@@ -248,6 +255,17 @@ impl Bulk {
             self.spawn(main, Arc::clone(self).keep_connecting(Arc::clone(main)));
         }
         found
+    }
+
+    /// Returns how long streams wait for a connection. A NAT may drop every attempt silently.
+    fn wait_time(&self, peer: &PeerId) -> Duration {
+        match self.directory.info(peer) {
+            Some(info) => self
+                .timing
+                .handshake
+                .min(WAIT_MIN + info.round_trip_timeout * 3),
+            None => self.timing.handshake,
+        }
     }
 
     /// Makes attempts until there is a bulk connection, or no task wants one.
