@@ -4,12 +4,14 @@ use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
+use bytes::Bytes;
 use hashlink::LruCache;
 use mesh30k_ledger::codec::encode;
 use mesh30k_ledger::types::{AccountId, Hash, NodeId};
 use mesh30k_p2p::{Inbound, Inbox};
 use mesh30k_runtime::budget::KeyedBudget;
 use mesh30k_runtime::inbound::decode;
+use mesh30k_runtime::request::Request as _;
 use mesh30k_runtime::roster::SharedRoster;
 use mesh30k_runtime::{access, clock, supervise};
 use mesh30k_types::blob::BlobRef;
@@ -20,7 +22,10 @@ use crate::replication::{HostedReplicas, Pins, Providers};
 use crate::store::{BLOCK_BYTES, Lease, Store};
 use crate::ticket::{ANY_NODE, Ticket, Tickets, file_only};
 use crate::transfer::HOLDERS_MAX;
-use crate::wire::{Claim, READ_BYTES_MAX, ReplicaOrder, Request, Response};
+use crate::wire::{
+    Announce, BlobRequest, Claim, Data, Find, Found, GetProviders, Locate, Purchase,
+    READ_BYTES_MAX, Read, Release, ReplicaOrder, ReplicaStatus, SaleStatus,
+};
 
 /// Maximum number of threads that answer requests.
 const READERS_MAX: usize = 4;
@@ -101,7 +106,7 @@ impl Server {
     }
 
     fn admit(self: &Arc<Self>, mut inbound: Inbound) {
-        let Some(request) = decode::<Request>(&mut inbound) else {
+        let Some(request) = decode::<BlobRequest>(&mut inbound) else {
             return;
         };
         let Some(reply) = inbound.reply.take() else {
@@ -113,12 +118,14 @@ impl Server {
             return;
         };
         let quota = match request {
-            Request::Read { .. } | Request::Locate(_) => &access::BLOB_READ.quota,
-            Request::Find(_) | Request::Replicate(_) | Request::Release(_) => {
+            BlobRequest::Read { .. } | BlobRequest::Locate { .. } => &access::BLOB_READ.quota,
+            BlobRequest::Find { .. } | BlobRequest::Replicate(_) | BlobRequest::Release { .. } => {
                 &access::BLOB_MANAGE.quota
             }
-            Request::Announce(_) | Request::Providers(_) => &access::BLOB_MANAGE.quota,
-            Request::Purchase { .. } => &access::BLOB_PURCHASE.quota,
+            BlobRequest::Announce { .. } | BlobRequest::GetProviders { .. } => {
+                &access::BLOB_MANAGE.quota
+            }
+            BlobRequest::Purchase { .. } => &access::BLOB_PURCHASE.quota,
         };
         let permit = match inbound.admit(quota) {
             Ok(permit) => permit,
@@ -133,56 +140,57 @@ impl Server {
             let worker = Arc::clone(&server);
             let response = on_pool(move || {
                 let _span = span.enter();
-                Ok(encode(&worker.answer(sender, request)))
+                Ok(worker.answer(sender, request))
             })
             .await;
             drop(permit);
             if let Ok(response) = response {
-                reply.send(response.into());
+                reply.send(response);
             }
         });
     }
 
-    pub(crate) fn answer(&self, sender: NodeId, request: Request) -> Response {
-        let response = match request {
-            _ if sender != self.store.me && (self.must_refuse)(sender) => {
+    fn answer(&self, sender: NodeId, request: BlobRequest) -> Bytes {
+        // A denial has the same encoding for every request.
+        let denial = Bytes::from(encode(&None::<()>));
+        let answer = match request {
+            _ if (self.must_refuse)(sender) => {
                 tracing::debug!(node = %sender, reason = "the ledger excludes the node", "refused a blob request");
-                None
+                denial.clone()
             }
-            Request::Read { claim, start, end } => self.read(sender, &claim, start..end),
-            Request::Locate(claim) => self.locate(sender, &claim),
-            Request::Find(hash) => self.find(sender, &hash),
-            Request::Announce(hash) => {
-                if self
-                    .providers
-                    .insert(&self.roster.load(), self.store.me, hash, sender)
-                {
-                    Some(Response::Stored)
-                } else {
-                    log_refusal(
-                        sender,
-                        &hash,
-                        "this node does not track the blob's providers, or has no room",
-                    );
-                    None
-                }
+            BlobRequest::Read { claim, start, end } => {
+                Read::answer(&self.read(sender, &claim, start..end))
             }
-            Request::Providers(hash) => Some(Response::Holders(self.providers.get(&hash))),
-            Request::Replicate(order) => self.replicate(sender, *order),
-            Request::Release(blob) => self
-                .store
-                .reported(self.hosted.release(sender, &blob))
-                .map(|()| Response::Released),
-            Request::Purchase {
+            BlobRequest::Locate { claim } => Locate::answer(&self.locate(sender, &claim)),
+            BlobRequest::Find { hash } => Find::answer(&self.find(sender, &hash)),
+            BlobRequest::Announce { hash } => Announce::answer(&self.add_provider(sender, hash)),
+            BlobRequest::GetProviders { hash } => {
+                GetProviders::answer(&Some(self.providers.get(&hash)))
+            }
+            BlobRequest::Replicate(order) => ReplicaOrder::answer(&self.replicate(sender, order)),
+            BlobRequest::Release { blob } => {
+                Release::answer(&self.store.reported(self.hosted.release(sender, &blob)))
+            }
+            BlobRequest::Purchase {
                 listing,
                 blob,
                 buyer,
-            } => self.deliver(sender, &listing, blob, buyer),
+            } => Purchase::answer(&self.deliver(sender, &listing, blob, buyer)),
         };
-        response.unwrap_or_else(|| {
+        if answer == denial {
             self.store.metrics.count_drop("denied");
-            Response::Denied
-        })
+        }
+        answer
+    }
+
+    fn add_provider(&self, sender: NodeId, hash: Hash) -> Option<()> {
+        let roster = self.roster.load();
+        if !self.providers.insert(&roster, self.store.me, hash, sender) {
+            let reason = "this node does not track the blob's providers, or has no room";
+            log_refusal(sender, &hash, reason);
+            return None;
+        }
+        Some(())
     }
 
     /// Leases the claimed blob if the ticket lets `sender` read it. Checks the ticket first, so
@@ -231,7 +239,7 @@ impl Server {
         Some(files)
     }
 
-    fn read(&self, sender: NodeId, claim: &Claim, range: Range<u64>) -> Option<Response> {
+    fn read(&self, sender: NodeId, claim: &Claim, range: Range<u64>) -> Option<Data> {
         let size = claim.blob.size;
         let bytes = range.end.saturating_sub(range.start);
         if !(1..=READ_BYTES_MAX).contains(&bytes) {
@@ -260,17 +268,23 @@ impl Server {
             let partial = partial?;
             let available = partial.available();
             let Some(encoded) = partial.encode(&range) else {
-                return Some(Response::Pending { available });
+                return Some(Data {
+                    available,
+                    encoded: None,
+                });
             };
             (available, encoded)
         };
         self.store.metrics.sent_bytes.inc_by(bytes);
-        Some(Response::Data { available, encoded })
+        Some(Data {
+            available,
+            encoded: Some(encoded),
+        })
     }
 
     /// Names the latest nodes that started this download before `sender`, and the replicas. A node
     /// is never sent to a later one, so downloads cannot wait for each other in a cycle.
-    fn locate(&self, sender: NodeId, claim: &Claim) -> Option<Response> {
+    fn locate(&self, sender: NodeId, claim: &Claim) -> Option<Vec<NodeId>> {
         self.authorise(sender, claim)
             .filter(|lease| lease.owner() == self.store.me)?;
         let mut downloaders = self.downloaders.lock();
@@ -292,12 +306,12 @@ impl Server {
             .map(|pin| pin.replicas.confirmed());
         let holders = earlier.chain(replicas.unwrap_or_default()).collect();
         downloaders.insert(claim.blob.hash, nodes);
-        Some(Response::Holders(holders))
+        Some(holders)
     }
 
     /// Gives out a ticket for a blob that this node shares with `sender`, or for a public blob that
     /// it hosts.
-    fn find(&self, sender: NodeId, hash: &Hash) -> Option<Response> {
+    fn find(&self, sender: NodeId, hash: &Hash) -> Option<Found> {
         let account = self.roster.load().nodes.get(&sender)?.record.account;
         if let Some(pin) = self.pins.get(hash)
             && let settings = &pin.settings
@@ -310,7 +324,7 @@ impl Server {
             let ticket = self
                 .tickets
                 .sign(grantee, &[pin.ticket_entry()], SHARED_TICKET_LIFETIME);
-            return Some(Response::Found {
+            return Some(Found {
                 ticket,
                 blob: pin.blob,
                 holders: pin.replicas.confirmed(),
@@ -321,7 +335,7 @@ impl Server {
             .with_hash(hash)
             .into_iter()
             .find_map(|it| Some((it.public?, it.blob)))?;
-        Some(Response::Found {
+        Some(Found {
             ticket,
             blob,
             holders: vec![self.store.me],
@@ -330,13 +344,13 @@ impl Server {
 
     /// Gives out a ticket for a blob that this node sells under `listing`, if `buyer` has bought it
     /// for `sender`.
-    fn deliver(
+    pub(crate) fn deliver(
         &self,
         sender: NodeId,
         listing: &Hash,
         blob: BlobRef,
         buyer: Option<AccountId>,
-    ) -> Option<Response> {
+    ) -> Option<SaleStatus> {
         let pin = self
             .pins
             .get(&blob.hash)
@@ -344,7 +358,7 @@ impl Server {
         self.store
             .reported(self.store.get_declared(blob, pin.settings.is_directory))?;
         if buyer.and_then(|buyer| (self.delivery_node)(&buyer, listing)) != Some(sender) {
-            return Some(Response::ForSale {
+            return Some(SaleStatus::ForSale {
                 total_bytes: pin.total_bytes,
                 quota_bytes: pin.quota_bytes,
             });
@@ -352,14 +366,13 @@ impl Server {
         let ticket = self
             .tickets
             .sign(sender, &[pin.ticket_entry()], SHARED_TICKET_LIFETIME);
-        Some(Response::Found {
+        Some(SaleStatus::Bought {
             ticket,
-            blob,
             holders: pin.replicas.confirmed(),
         })
     }
 
-    fn replicate(&self, sender: NodeId, order: ReplicaOrder) -> Option<Response> {
+    fn replicate(&self, sender: NodeId, order: ReplicaOrder) -> Option<ReplicaStatus> {
         let entries = [order.blob.hash, file_only(&order.blob.hash)];
         let is_senders = |ticket: &Ticket| {
             ticket.owner == sender && entries.iter().any(|it| ticket.blobs == [*it])

@@ -5,6 +5,8 @@ use std::io;
 use borsh::{BorshDeserialize, BorshSerialize};
 use mesh30k_ledger::keys::Signature;
 use mesh30k_ledger::types::{AccountId, Hash, NodeId, TimeMs};
+use mesh30k_runtime::request::DISK_TIME;
+use mesh30k_runtime::{lanes, requests};
 use mesh30k_types::blob::BlobRef;
 use serde::{Deserialize, Serialize};
 
@@ -43,7 +45,7 @@ fn read_blobs<R: io::Read>(reader: &mut R) -> io::Result<Vec<Hash>> {
 }
 
 /// A blob, and the proof that the sender may read it.
-#[derive(Clone, Debug, BorshSerialize, BorshDeserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize)]
 pub(crate) struct Claim {
     pub(crate) ticket: Ticket,
     /// The directory that contains the blob, if the ticket names only that directory.
@@ -52,7 +54,7 @@ pub(crate) struct Claim {
 }
 
 /// An owner's request that the receiver store a replica, or keep storing it.
-#[derive(Clone, Debug, BorshSerialize, BorshDeserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize)]
 pub(crate) struct ReplicaOrder {
     pub(crate) ticket: Ticket,
     pub(crate) blob: BlobRef,
@@ -62,58 +64,58 @@ pub(crate) struct ReplicaOrder {
     pub(crate) public: Option<Ticket>,
 }
 
-#[derive(Clone, Debug, BorshSerialize, BorshDeserialize)]
-pub(crate) enum Request {
-    /// Asks for the bytes `start..end`, which must be whole blocks. Answered with `Data` or
-    /// `Pending`.
-    Read { claim: Claim, start: u64, end: u64 },
-    /// Tells the owner that the sender is fetching a blob. Answered with `Holders`.
-    Locate(Claim),
-    /// Asks for a ticket to a blob that its owner shares with the sender. Answered with `Found`.
-    Find(Hash),
-    /// Answered with `Fetching` or `Stored`.
-    Replicate(Box<ReplicaOrder>),
-    /// Tells a host that the sender no longer needs a replica. Answered with `Released`.
-    Release(BlobRef),
-    /// Asks for the blob of a market listing. Answered with `Found` if `buyer` has bought it for
-    /// the sender, and otherwise with `ForSale`.
-    Purchase {
-        listing: Hash,
-        blob: BlobRef,
-        buyer: Option<AccountId>,
-    },
-    /// Tells a voter that the sender serves a public blob. Answered with `Stored`.
-    Announce(Hash),
-    /// Asks a voter which nodes have announced a blob. Answered with `Holders`.
-    Providers(Hash),
+requests! {
+    /// The answer `None` denies a request. It does not say whether the blob exists.
+    pub(crate) enum BlobRequest on lanes::BLOB {
+        /// Asks for the bytes `start..end`, which must be whole blocks.
+        Read { claim: Claim, start: u64, end: u64 } -> Option<Data>, within DISK_TIME;
+        /// Tells the owner that the sender is fetching a blob, and asks for other holders.
+        Locate { claim: Claim } -> Option<Vec<NodeId>>, within DISK_TIME;
+        /// Asks for a ticket to a blob that its owner shares with the sender.
+        Find { hash: Hash } -> Option<Found>, within DISK_TIME;
+        Replicate(ReplicaOrder) -> Option<ReplicaStatus>, within DISK_TIME;
+        /// Tells a host that the sender no longer needs a replica.
+        Release { blob: BlobRef } -> Option<()>, within DISK_TIME;
+        /// Asks for the blob of a market listing.
+        Purchase { listing: Hash, blob: BlobRef, buyer: Option<AccountId> } -> Option<SaleStatus>,
+            within DISK_TIME;
+        /// Tells a voter that the sender serves a public blob.
+        Announce { hash: Hash } -> Option<()>, within DISK_TIME;
+        /// Asks a voter which nodes have announced a blob.
+        GetProviders { hash: Hash } -> Option<Vec<NodeId>>, within DISK_TIME;
+    }
+}
+
+#[derive(Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize)]
+pub(crate) struct Data {
+    /// The holder has this many bytes from the start of the blob.
+    pub(crate) available: u64,
+    /// The range in the bao encoding. `None` if the holder has not downloaded it yet.
+    pub(crate) encoded: Option<Vec<u8>>,
+}
+
+#[derive(Debug, BorshSerialize, BorshDeserialize)]
+pub(crate) struct Found {
+    pub(crate) ticket: Ticket,
+    pub(crate) blob: BlobRef,
+    pub(crate) holders: Vec<NodeId>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize)]
-pub(crate) enum Response {
-    /// Any request may be denied. The response does not say whether the blob exists.
+pub(crate) enum ReplicaStatus {
     Denied,
-    /// The range in the bao encoding. The holder has the first `available` bytes of the blob.
-    Data {
-        available: u64,
-        encoded: Vec<u8>,
-    },
-    /// The holder is still downloading, and does not have the range yet.
-    Pending {
-        available: u64,
-    },
-    Holders(Vec<NodeId>),
-    Found {
-        ticket: Ticket,
-        blob: BlobRef,
-        holders: Vec<NodeId>,
-    },
     Fetching,
     Stored,
-    Released,
+}
+
+#[derive(Debug, BorshSerialize, BorshDeserialize)]
+pub(crate) enum SaleStatus {
     /// The owner has the whole blob, and delivers it to the listing's buyers. The sizes include the
     /// files of a directory.
-    ForSale {
-        total_bytes: u64,
-        quota_bytes: u64,
+    ForSale { total_bytes: u64, quota_bytes: u64 },
+    /// The buyer has bought the blob for the sender.
+    Bought {
+        ticket: Ticket,
+        holders: Vec<NodeId>,
     },
 }

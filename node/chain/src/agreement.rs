@@ -2,14 +2,13 @@
 
 use std::sync::Arc;
 
-use bytes::Bytes;
 use mesh30k_chain_core::AgreementMessage;
-use mesh30k_ledger::codec::{decode, encode};
 use mesh30k_ledger::types::{BlockId, Height, NodeId};
-use mesh30k_runtime::{lanes, supervise};
+use mesh30k_runtime::request::call;
+use mesh30k_runtime::supervise;
 
-use super::driver::{BLOCKS_TIMEOUT, ValidatorDriver};
-use super::wire::{ANSWER_BYTES_MAX, SyncAnswer, SyncRequest, ValidatorNotice};
+use super::driver::ValidatorDriver;
+use super::wire::{GetCandidate, ValidatorNotice};
 
 impl ValidatorDriver {
     /// Advances the agreement and sends its messages. This may queue votes.
@@ -41,17 +40,8 @@ impl ValidatorDriver {
         let control = self.control.clone();
         let shared = Arc::clone(&self.shared);
         supervise::spawn("candidate", async move {
-            let body = Bytes::from(encode(&SyncRequest::Candidate { height, block }));
-            let Ok(answer) = control
-                .request(peer, lanes::SYNC, body, BLOCKS_TIMEOUT)
-                .await
-            else {
-                return;
-            };
-            if let Ok(SyncAnswer::Candidate(block)) =
-                decode::<SyncAnswer>(&answer, ANSWER_BYTES_MAX)
-            {
-                tokio::task::block_in_place(|| shared.on_candidate(*block));
+            if let Ok(Some(block)) = call(&control, peer, GetCandidate { height, block }).await {
+                tokio::task::block_in_place(|| shared.on_candidate(block));
             }
         });
     }

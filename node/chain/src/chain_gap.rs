@@ -6,24 +6,22 @@
 
 use std::time::Duration;
 
-use bytes::Bytes;
-use mesh30k_ledger::codec::{decode, encode};
 use mesh30k_ledger::query;
 use mesh30k_ledger::state::StateError;
 use mesh30k_ledger::types::{Height, NodeId};
 use mesh30k_p2p::{Control, PeerId};
-use mesh30k_runtime::{lanes, shared_tick};
+use mesh30k_runtime::request::{MEMORY_TIME, call};
+use mesh30k_runtime::shared_tick;
 use tokio::sync::mpsc;
 
 use super::handle::LedgerHandle;
 use super::observer::Feed;
 use super::peers::Peers;
 use super::validator_set_proof;
-use super::wire::{ANSWER_BYTES_MAX, BLOCKS_PER_ANSWER, SyncAnswer, SyncRequest};
+use super::wire::{BLOCKS_PER_ANSWER, GetBlocks, GetTip, Pruned};
 
 /// Time that block sync gets to make progress. Equals two idle block intervals.
 const STUCK_AFTER: Duration = Duration::from_secs(10);
-const TIP_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Returns once this node has received no block for [`STUCK_AFTER`] although a peer was ahead all
 /// that time. On a public network, that peer must have pruned the next block.
@@ -55,7 +53,7 @@ pub(crate) async fn wait(ledger: &LedgerHandle, peers: &Peers, feeder: &mpsc::Se
         let has_gap = if is_closed {
             is_ahead(ledger, peer, height).await
         } else {
-            ask_blocks(ledger.control(), peer, height, 1).await == Some(SyncAnswer::Pruned)
+            has_pruned_next(ledger.control(), peer, height).await
                 && (ledger.role().validator().is_none() || is_ahead(ledger, peer, height).await)
         };
         if has_gap && ledger.reader().is_archive() {
@@ -90,8 +88,8 @@ async fn fetch_history(
     let mut finals = ledger.reader().finals();
     loop {
         let own = finals.borrow().height;
-        let answer = ask_blocks(ledger.control(), peer, own, BLOCKS_PER_ANSWER).await;
-        let Some(SyncAnswer::Blocks(blocks)) = answer else {
+        let request = GetBlocks::after(own, BLOCKS_PER_ANSWER);
+        let Ok(Ok(blocks)) = call(ledger.control(), peer, request).await else {
             tracing::warn!(
                 height = %own.next(), %peer,
                 "this archive node cannot get a pruned block from a peer; add an archive node to \
@@ -117,27 +115,8 @@ async fn fetch_history(
     }
 }
 
-/// Asks `peer` for up to `count` blocks above height `after`.
-pub(crate) async fn ask_blocks(
-    control: &Control,
-    peer: PeerId,
-    after: Height,
-    count: u64,
-) -> Option<SyncAnswer> {
-    let request = SyncRequest::Blocks {
-        from: after.next(),
-        to: Height(after.0.saturating_add(count)),
-    };
-    let answer = control
-        .request(
-            peer,
-            lanes::SYNC,
-            Bytes::from(encode(&request)),
-            STUCK_AFTER,
-        )
-        .await
-        .ok()?;
-    decode(&answer, ANSWER_BYTES_MAX).ok()
+async fn has_pruned_next(control: &Control, peer: PeerId, tip: Height) -> bool {
+    call(control, peer, GetBlocks::after(tip, 1)).await == Ok(Err(Pruned))
 }
 
 /// Returns whether `peer` has a later block.
@@ -174,7 +153,7 @@ async fn is_ahead(ledger: &LedgerHandle, peer: PeerId, own: Height) -> bool {
     shown
         .certificate
         .is_some_and(|certificate| certificate.height > own)
-        && ask_blocks(ledger.control(), peer, own, 1).await == Some(SyncAnswer::Pruned)
+        && has_pruned_next(ledger.control(), peer, own).await
 }
 
 /// Asks a peer of a private mesh for its last block. A guest must prove every answer, and a member
@@ -184,7 +163,7 @@ pub(crate) async fn credible_tip(ledger: &LedgerHandle, peer: PeerId) -> Option<
     if ledger.reader().roster().node_of(&peer).is_none() {
         return proven_tip(ledger, peer).await;
     }
-    let claimed = ask_tip(ledger.control(), peer).await?;
+    let (claimed, _) = call(ledger.control(), peer, GetTip).await.ok()?;
     let own = ledger.reader().tip().height;
     check_claim(claimed, own, proven_tip(ledger, peer)).await
 }
@@ -210,25 +189,10 @@ async fn proven_tip(ledger: &LedgerHandle, peer: PeerId) -> Option<Height> {
         .current_authority()
         .unwrap_or_else(|error| crate::stop_process(&error));
     let request = validator_set_proof::ask(ledger.control(), peer, known.place());
-    let shown = tokio::time::timeout(TIP_TIMEOUT, request).await.ok()??;
+    // Callers wait for all peers, so a guest gets no time to trickle.
+    let limit = MEMORY_TIME + ledger.control().round_trip_timeout(&peer);
+    let shown = tokio::time::timeout(limit, request).await.ok()??;
     shown.proven_height(known, &ledger.trust().branch().record().branch)
-}
-
-/// Asks `peer` for the height of its last final block. The answer is not verified.
-pub(crate) async fn ask_tip(control: &Control, peer: PeerId) -> Option<Height> {
-    let answer = control
-        .request(
-            peer,
-            lanes::SYNC,
-            Bytes::from(encode(&SyncRequest::Tip)),
-            TIP_TIMEOUT,
-        )
-        .await
-        .ok()?;
-    match decode(&answer, ANSWER_BYTES_MAX) {
-        Ok(SyncAnswer::Tip { height, .. }) => Some(height),
-        _ => None,
-    }
 }
 
 #[cfg(test)]

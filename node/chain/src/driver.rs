@@ -11,22 +11,19 @@ use mesh30k_chain_core::{
 use mesh30k_consensus::finality::VoteAnswer;
 use mesh30k_consensus::finality::proposer::IDLE_BLOCK_MS;
 use mesh30k_consensus::raft::Group;
-use mesh30k_ledger::codec::{decode, encode};
+use mesh30k_ledger::codec::encode;
 use mesh30k_ledger::finality::Certificate;
 use mesh30k_ledger::types::{Height, NodeId, TimeMs};
 use mesh30k_p2p::{Control, Inbound, Inbox};
 use mesh30k_runtime::raft::RaftRuntime;
+use mesh30k_runtime::request::call;
 use mesh30k_runtime::{clock, lanes, supervise};
 use tokio::sync::Notify;
 
 use super::handle::LedgerHandle;
 use super::peers::Peers;
-use super::wire::{SyncAnswer, SyncRequest, ValidatorNotice};
+use super::wire::{GetBlocks, GetVotes, ValidatorNotice, Votes};
 
-/// Timeout of a vote request.
-const VOTES_TIMEOUT: Duration = Duration::from_millis(500);
-/// Timeout of a block request.
-pub(super) const BLOCKS_TIMEOUT: Duration = Duration::from_secs(5);
 /// Interval between warnings about a stalled chain.
 const STALL_WARNING_INTERVAL: Duration = Duration::from_secs(60);
 /// Time after which a sign log that the disk has failed is opened again, in ms.
@@ -274,27 +271,20 @@ impl ValidatorDriver {
         let control = self.control.clone();
         let shared = Arc::clone(&self.shared);
         supervise::spawn("votes", async move {
-            let body = Bytes::from(encode(&SyncRequest::Votes { height }));
-            let Ok(answer) = control
-                .request(peer, lanes::SYNC, body, VOTES_TIMEOUT)
-                .await
-            else {
-                return;
-            };
-            match decode::<SyncAnswer>(&answer, super::wire::ANSWER_BYTES_MAX) {
-                Ok(SyncAnswer::Certificate(certificate)) => {
+            match call(&control, peer, GetVotes { height }).await {
+                Ok(Votes::Certified(certificate)) => {
                     shared
                         .core()
-                        .push(|tracker| tracker.on_certificate(now(), from, certificate));
+                        .push(|tracker| tracker.on_certificate(now(), from, *certificate));
                 }
-                Ok(SyncAnswer::Votes(votes)) => {
+                Ok(Votes::Pending(votes)) => {
                     for vote in votes {
                         shared
                             .core()
                             .push(|tracker| tracker.on_vote(now(), from, vote));
                     }
                 }
-                _ => {}
+                Err(_) => return,
             }
             shared.wake();
         });
@@ -312,24 +302,11 @@ impl ValidatorDriver {
             let mut first = wanted.from;
             let last = wanted.to;
             loop {
-                let request = SyncRequest::Blocks {
+                let request = GetBlocks {
                     from: first,
                     to: Height(first.0.saturating_add(last.0 - wanted.from.0)),
                 };
-                let Ok(answer) = control
-                    .request(
-                        peer,
-                        lanes::SYNC,
-                        Bytes::from(encode(&request)),
-                        BLOCKS_TIMEOUT,
-                    )
-                    .await
-                else {
-                    return;
-                };
-                let Ok(SyncAnswer::Blocks(blocks)) =
-                    decode::<SyncAnswer>(&answer, super::wire::ANSWER_BYTES_MAX)
-                else {
+                let Ok(Ok(blocks)) = call(&control, peer, request).await else {
                     return;
                 };
                 if blocks.is_empty() {
@@ -405,10 +382,10 @@ impl ValidatorDriver {
 }
 
 /// Answers a peer's request for the votes or the certificate of `height`.
-pub(crate) fn votes_answer(shared: &SharedCore, height: Height) -> Option<SyncAnswer> {
+pub(crate) fn votes_answer(shared: &SharedCore, height: Height) -> Option<Votes> {
     match shared.core().tracker.answer(height) {
-        VoteAnswer::Certificate(certificate) => Some(SyncAnswer::Certificate(*certificate)),
+        VoteAnswer::Certificate(certificate) => Some(Votes::Certified(certificate)),
         VoteAnswer::Votes(votes) if votes.is_empty() => None,
-        VoteAnswer::Votes(votes) => Some(SyncAnswer::Votes(votes)),
+        VoteAnswer::Votes(votes) => Some(Votes::Pending(votes)),
     }
 }

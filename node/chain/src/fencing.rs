@@ -15,15 +15,16 @@ use mesh30k_ledger::query;
 use mesh30k_ledger::state::{StateError, StateRead};
 use mesh30k_ledger::types::{Height, NodeId};
 use mesh30k_p2p::PeerId;
+use mesh30k_runtime::request::call;
 use mesh30k_runtime::{clock, shared_tick};
 use tokio::sync::mpsc;
 
-use crate::chain_gap::{ask_blocks, credible_tip};
+use crate::chain_gap::credible_tip;
 use crate::handle::LedgerHandle;
 use crate::member_recovery::{self, RecoverError};
 use crate::observer::Feed;
 use crate::peers::Peers;
-use crate::wire::{BLOCKS_PER_ANSWER, SyncAnswer};
+use crate::wire::{BLOCKS_PER_ANSWER, GetBlocks};
 
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// Why a fenced node signs nothing.
@@ -125,9 +126,8 @@ async fn fetch_from_highest(
     else {
         return;
     };
-    if let Some(SyncAnswer::Blocks(blocks)) =
-        ask_blocks(ledger.control(), peer, own, BLOCKS_PER_ANSWER).await
-    {
+    let request = GetBlocks::after(own, BLOCKS_PER_ANSWER);
+    if let Ok(Ok(blocks)) = call(ledger.control(), peer, request).await {
         // If the queue is full, blocks are arriving anyway.
         feeder
             .try_send(Feed::Blocks(

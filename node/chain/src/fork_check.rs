@@ -8,22 +8,21 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use bytes::Bytes;
 use futures::future::join_all;
 use mesh30k_chain_core::proves_fork;
 use mesh30k_consensus::finality::halt::HaltContext;
 use mesh30k_consensus::finality::{Evidence, HaltCause, HaltReport};
-use mesh30k_ledger::codec::{decode, encode};
 use mesh30k_ledger::finality::Certificate;
 use mesh30k_ledger::state::StateError;
 use mesh30k_ledger::types::{Epoch, Height, Round, TimeMs};
 use mesh30k_ledger::validator_set_change::signers;
 use mesh30k_p2p::PeerId;
-use mesh30k_runtime::{clock, lanes, shared_tick};
+use mesh30k_runtime::request::call;
+use mesh30k_runtime::{clock, shared_tick};
 
 use crate::handle::LedgerHandle;
 use crate::peers::Peers;
-use crate::wire::{ANSWER_BYTES_MAX, SyncAnswer, SyncRequest};
+use crate::wire::{GetVotes, Votes};
 use crate::{snapshot_trust, validator_set_proof};
 
 const TICK: Duration = Duration::from_secs(2);
@@ -165,15 +164,12 @@ async fn last_certificate(
         return Some(last);
     }
 
-    let request = Bytes::from(encode(&SyncRequest::Votes { height }));
-    let answer = ledger
-        .control()
-        .request(peer, lanes::SYNC, request, TICK)
+    match call(ledger.control(), peer, GetVotes { height })
         .await
-        .ok()?;
-    match decode(&answer, ANSWER_BYTES_MAX) {
-        Ok(SyncAnswer::Certificate(certificate)) => Some(certificate),
-        _ => None,
+        .ok()?
+    {
+        Votes::Certified(certificate) => Some(*certificate),
+        Votes::Pending(_) => None,
     }
 }
 

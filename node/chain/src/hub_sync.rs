@@ -4,13 +4,12 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use bytes::Bytes;
 use mesh30k_chain_core::{HubPoller, POLL_TIMEOUT_MS, PollOutcome};
 use mesh30k_consensus::finality::ObserverAction;
-use mesh30k_ledger::codec::{decode, encode};
-use mesh30k_ledger::types::{Height, NodeId, TimeMs};
+use mesh30k_ledger::types::{NodeId, TimeMs};
 use mesh30k_p2p::{Control, RequestError};
 use mesh30k_runtime::hubs::{Hub, HubState, Hubs};
+use mesh30k_runtime::request::{Request, call};
 use mesh30k_runtime::{clock, lanes, shared_tick};
 use tokio::sync::watch;
 use tokio::time::Interval;
@@ -19,7 +18,7 @@ use super::observer::ObserverDriver;
 use super::requests::Requests;
 use super::role::ValidatorSide;
 use super::submission::OVERDUE_MS;
-use super::wire::{ANSWER_BYTES_MAX, BLOCKS_PER_ANSWER, SyncAnswer, SyncRequest};
+use super::wire::{BLOCKS_PER_ANSWER, Blocks, GetBlocks, NextBlocks, Pruned, SyncRequest};
 
 /// Interval between checks for a due retry or probe.
 const CHECK_INTERVAL: Duration = Duration::from_millis(500);
@@ -27,7 +26,7 @@ const CHECK_INTERVAL: Duration = Duration::from_millis(500);
 const SUBSCRIBE_RETRY: Duration = Duration::from_secs(1);
 
 /// A hub and its answer, or the way in which the request failed.
-type HubAnswer = (Hub, Result<SyncAnswer, PollOutcome>);
+type HubAnswer = (Hub, Result<Blocks, PollOutcome>);
 
 /// An input from [`HubSync`] to the observer's loop.
 pub(crate) enum HubEvent {
@@ -108,7 +107,7 @@ impl ObserverDriver {
         self.hub_sync.poll = Requests::new();
         self.hub_sync.poll.start(
             (hub, Err(PollOutcome::Failed)),
-            ask(self.control.clone(), hub, SyncRequest::NextBlocks { after }),
+            ask(self.control.clone(), hub, NextBlocks { after }),
         );
     }
 
@@ -147,10 +146,7 @@ impl ObserverDriver {
             .hub_sync
             .choose(|poller, hubs| poller.probe(clock::monotonic(), hubs, tip))
         {
-            let request = SyncRequest::Blocks {
-                from: tip.next(),
-                to: Height(tip.0.saturating_add(BLOCKS_PER_ANSWER)),
-            };
+            let request = GetBlocks::after(tip, BLOCKS_PER_ANSWER);
             self.hub_sync.probes.start(
                 (hub, Err(PollOutcome::Failed)),
                 ask(self.control.clone(), hub, request),
@@ -175,9 +171,9 @@ impl ObserverDriver {
     /// Applies the blocks in a hub's answer.
     fn on_hub_answer(&mut self, (hub, answer): HubAnswer) -> PollOutcome {
         match answer {
-            Ok(SyncAnswer::Blocks(blocks)) => {
+            Ok(blocks) => {
                 let Some(last) = blocks.last().map(|(block, _)| block.header.height) else {
-                    return PollOutcome::Failed;
+                    return PollOutcome::NoNews;
                 };
                 let actions = self.on_blocks(hub.node, blocks);
                 self.drain_actions(actions);
@@ -188,18 +184,18 @@ impl ObserverDriver {
                 }
                 PollOutcome::Blocks
             }
-            Ok(SyncAnswer::Tip { .. }) => PollOutcome::NoNews,
-            Ok(_) => PollOutcome::Failed,
             Err(outcome) => outcome,
         }
     }
 }
 
-async fn ask(control: Control, hub: Hub, request: SyncRequest) -> HubAnswer {
-    let body = Bytes::from(encode(&request));
-    let timeout = Duration::from_millis(POLL_TIMEOUT_MS);
-    let answer = match control.request(hub.peer, lanes::SYNC, body, timeout).await {
-        Ok(answer) => decode(&answer, ANSWER_BYTES_MAX).map_err(|_| PollOutcome::Failed),
+async fn ask(
+    control: Control,
+    hub: Hub,
+    request: impl Request<SyncRequest, Answer = Result<Blocks, Pruned>>,
+) -> HubAnswer {
+    let answer = match call(&control, hub.peer, request).await {
+        Ok(answer) => answer.map_err(|Pruned| PollOutcome::Failed),
         Err(RequestError::Busy) => Err(PollOutcome::Busy),
         Err(_) => Err(PollOutcome::Failed),
     };

@@ -108,8 +108,9 @@ pub use transactions::{SubmitError, Transactions, TxStatus};
 pub use trust::ChainTrust;
 pub use wallet::{Executed, NodeWallet, NonceReservation, VALIDITY_MS, WalletError};
 pub use wire::{
-    Announcement, SponsorAnswer, SponsorRequest, SyncAnswer, SyncRequest, TxMessage,
-    ValidatorNotice,
+    Announcement, Blocks, GetBlocks, GetBranch, GetCandidate, GetChunk, GetManifest,
+    GetManifestFrom, GetSetChanges, GetTip, GetVotes, ManifestPart, NextBlocks, Pruned,
+    SponsorAnswer, SponsorRequest, SyncRequest, TxMessage, ValidatorNotice, Votes,
 };
 
 use mesh30k_runtime::supervise::end_process;

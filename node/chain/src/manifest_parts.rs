@@ -8,7 +8,7 @@ use mesh30k_ledger::types::Height;
 use mesh30k_platform::hardware::SystemFiles;
 
 use super::snapshot_sync::SnapshotSyncError;
-use super::wire::{SyncAnswer, SyncRequest};
+use super::wire::{GetManifestFrom, ManifestPart};
 
 /// Maximum number of manifest bytes per response.
 const PART_BYTES: usize = 512 * 1_024;
@@ -75,37 +75,35 @@ pub(crate) fn check_memory(
 }
 
 /// Builds the response for one page of an encoded manifest, starting at `offset`.
-pub(crate) fn cut(height: Height, manifest: &[u8], offset: usize) -> SyncAnswer {
-    let Some(rest) = manifest.get(offset..) else {
-        return SyncAnswer::Nothing;
-    };
-    match rest.split_at_checked(PART_BYTES) {
-        Some((part, [_, ..])) => SyncAnswer::ManifestPart {
-            height,
-            bytes: part.to_vec(),
-        },
-        _ => SyncAnswer::Manifest(rest.to_vec()),
-    }
+pub(crate) fn cut(height: Height, manifest: &[u8], offset: usize) -> Option<ManifestPart> {
+    let rest = manifest.get(offset..)?;
+    Some(ManifestPart {
+        height,
+        bytes: rest.get(..PART_BYTES).unwrap_or(rest).to_vec(),
+        is_last: rest.len() <= PART_BYTES,
+    })
 }
 
 /// Appends a response to the bytes received so far. Returns the next request, or `None` if the
 /// manifest is complete.
 pub(crate) fn join(
     came: &mut Vec<u8>,
-    answer: SyncAnswer,
+    answer: Option<ManifestPart>,
     chunks_max: usize,
-) -> Result<Option<SyncRequest>, SnapshotSyncError> {
-    let (bytes, more_of) = match answer {
-        SyncAnswer::Manifest(bytes) => (bytes, None),
-        SyncAnswer::ManifestPart { height, bytes } if !bytes.is_empty() => (bytes, Some(height)),
-        _ => return Err(SnapshotSyncError::None),
-    };
+) -> Result<Option<GetManifestFrom>, SnapshotSyncError> {
+    let ManifestPart {
+        height,
+        bytes,
+        is_last,
+    } = answer
+        .filter(|part| !part.bytes.is_empty())
+        .ok_or(SnapshotSyncError::None)?;
     if came.len().saturating_add(bytes.len()) > manifest_bytes_max(chunks_max) {
         return Err(SnapshotSyncError::TooLarge { chunks_max });
     }
     came.extend(bytes);
     let offset = u32::try_from(came.len()).unwrap_or(u32::MAX);
-    Ok(more_of.map(|height| SyncRequest::ManifestFrom { height, offset }))
+    Ok((!is_last).then_some(GetManifestFrom { height, offset }))
 }
 
 #[cfg(test)]
@@ -118,7 +116,7 @@ mod tests {
         let mut came = Vec::new();
         let mut from = 0;
         let mut answers = 1;
-        while let Some(SyncRequest::ManifestFrom { offset, .. }) =
+        while let Some(GetManifestFrom { offset, .. }) =
             join(&mut came, cut(Height(7), &manifest, from), chunks_max)?
         {
             from = offset as usize;
@@ -142,7 +140,7 @@ mod tests {
             answers(3 * PART_BYTES, CHUNKS_BASE),
             Err(SnapshotSyncError::TooLarge { .. })
         ));
-        assert_eq!(cut(Height(7), &[0], 2), SyncAnswer::Nothing);
+        assert_eq!(cut(Height(7), &[0], 2), None);
     }
 
     #[test]

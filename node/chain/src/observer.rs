@@ -3,14 +3,12 @@
 
 use std::time::Duration;
 
-use bytes::Bytes;
 use mesh30k_chain_core::{
     ApplySetChangeError, FinalBlock, RecoveryFollower, StoredBlock, ValidatorSetProof, block_span,
 };
 use mesh30k_consensus::finality::halt::HaltContext;
 use mesh30k_consensus::finality::{FinalTip, HaltReport, Observer, ObserverAction, VoteAnswer};
 use mesh30k_ledger::block::Block;
-use mesh30k_ledger::codec::{decode, encode};
 use mesh30k_ledger::execute::{BlockError, execute_with};
 use mesh30k_ledger::features::validators::ends_epoch;
 use mesh30k_ledger::finality::{Certificate, Commitment};
@@ -19,20 +17,19 @@ use mesh30k_ledger::query;
 use mesh30k_ledger::state::{StateError, StateRead};
 use mesh30k_ledger::types::{Epoch, Height, NodeId, Round, TimeMs};
 use mesh30k_p2p::{Control, PeerId};
-use mesh30k_runtime::{clock, lanes, shared_tick, supervise};
+use mesh30k_runtime::request::call;
+use mesh30k_runtime::{clock, shared_tick, supervise};
 use tokio::sync::mpsc;
 
 use super::driver::Ended;
 use super::handle::LedgerHandle;
 use super::hub_sync::HubSync;
 use super::peers::Peers;
-use super::wire::{ANSWER_BYTES_MAX, Announcement, BLOCKS_PER_ANSWER, SyncAnswer, SyncRequest};
+use super::wire::{Announcement, BLOCKS_PER_ANSWER, GetBlocks};
 use super::{snapshot_trust, validator_set_proof};
 
 /// Capacity of the queue of announcements and fetched blocks. Dropped items are fetched again.
 pub(crate) const FEED_MAX: usize = 256;
-/// Timeout of a block request.
-const FETCH_TIMEOUT: Duration = Duration::from_secs(5);
 /// Maximum time between loop iterations. Pending retries wake the loop earlier.
 const TICK: Duration = Duration::from_secs(5);
 /// Interval at which a peer is polled for new blocks, in case gossip was lost.
@@ -524,14 +521,7 @@ impl ObserverDriver {
         let control = self.control.clone();
         let feeder = self.feeder.clone();
         supervise::spawn("blocks", async move {
-            let body = Bytes::from(encode(&SyncRequest::Blocks { from, to }));
-            let Ok(answer) = control
-                .request(peer, lanes::SYNC, body, FETCH_TIMEOUT)
-                .await
-            else {
-                return;
-            };
-            if let Ok(SyncAnswer::Blocks(blocks)) = decode::<SyncAnswer>(&answer, ANSWER_BYTES_MAX)
+            if let Ok(Ok(blocks)) = call(&control, peer, GetBlocks { from, to }).await
                 && !blocks.is_empty()
             {
                 // If the queue is full, drop the blocks. The observer requests them again.

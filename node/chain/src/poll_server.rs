@@ -7,16 +7,16 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use mesh30k_chain_core::LONG_POLL_MS;
-use mesh30k_ledger::codec::encode;
 use mesh30k_ledger::types::Height;
 use mesh30k_p2p::{AddressPrefix, PeerId};
 use mesh30k_runtime::fair_queue::FairQueue;
+use mesh30k_runtime::request::Request as _;
 use mesh30k_runtime::supervise;
 use tokio::sync::{Mutex, Semaphore};
 
 use super::handle::LedgerHandle;
 use super::snapshot_server::PendingRequest;
-use super::wire::{SyncAnswer, SyncRequest};
+use super::wire::{Blocks, NextBlocks, Pruned, SyncRequest};
 
 /// A poll that is at most this many blocks behind shares its answer. Also the capacity of the
 /// cache.
@@ -122,7 +122,7 @@ impl PollServer {
                 if tip.0.saturating_sub(after.0) > RECENT_BLOCKS
                     || self.ledger.reader().roster().node_of(from).is_none() =>
             {
-                SyncRequest::Blocks {
+                SyncRequest::GetBlocks {
                     from: after.next(),
                     to: tip,
                 }
@@ -131,14 +131,14 @@ impl PollServer {
         }
     }
 
-    /// Answers with the blocks after `after` once there are any, or with the tip after
+    /// Answers with the blocks after `after` once there are any, or with none after
     /// [`LONG_POLL_MS`]. `read` answers a request for a range from the store, or returns `None` on
     /// a storage error.
     pub(super) async fn serve(
         &self,
         after: Height,
         asked: PendingRequest,
-        read: impl FnOnce(SyncRequest) -> Option<SyncAnswer> + Send + 'static,
+        read: impl FnOnce(Height, Height) -> Option<Result<Blocks, Pruned>> + Send + 'static,
     ) {
         let mut finals = self.ledger.reader().finals();
         let hold = Duration::from_millis(LONG_POLL_MS);
@@ -148,10 +148,7 @@ impl PollServer {
         let mut answers = self.answers.lock().await;
         let tip = *finals.borrow();
         if tip.height <= after {
-            return asked.answer(&SyncAnswer::Tip {
-                height: tip.height,
-                block: tip.block,
-            });
+            return asked.answer::<NextBlocks>(&Ok(Vec::new()));
         }
         if answers.tip != tip.height || answers.by_after.len() as u64 > RECENT_BLOCKS {
             *answers = Answers {
@@ -162,11 +159,7 @@ impl PollServer {
         let body = if let Some(body) = answers.by_after.get(&after) {
             body.clone()
         } else {
-            let range = SyncRequest::Blocks {
-                from: after.next(),
-                to: tip.height,
-            };
-            let encoded = move || read(range).map(|answer| Bytes::from(encode(&answer)));
+            let encoded = move || read(after.next(), tip.height).map(|it| NextBlocks::answer(&it));
             let Ok(Some(body)) = supervise::spawn_blocking("sync-answer", encoded).await else {
                 return asked.reply.refuse("storage error on the serving node");
             };

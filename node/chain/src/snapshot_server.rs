@@ -8,19 +8,18 @@ use std::sync::mpsc::{Receiver, SyncSender, TrySendError, sync_channel};
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
-use bytes::Bytes;
 use mesh30k_chain_core::{PER_SOURCE_MAX, SnapshotView};
-use mesh30k_ledger::codec::encode;
 use mesh30k_ledger::types::{Epoch, Height, Round, TimeMs};
 use mesh30k_p2p::{AddressPrefix, PeerId, Permit, Reply};
 use mesh30k_runtime::clock::monotonic;
+use mesh30k_runtime::request::Request;
 use mesh30k_runtime::supervise;
 use parking_lot::{Mutex, MutexGuard};
 
 use super::handle::LedgerHandle;
 use super::manifest_parts;
 use super::poll_server::with_permit;
-use super::wire::SyncAnswer;
+use super::wire::{GetChunk, GetManifest, ManifestPart, SyncRequest};
 
 /// Idle time after which a snapshot is released.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(600);
@@ -61,9 +60,9 @@ pub(super) struct PendingRequest {
 }
 
 impl PendingRequest {
-    pub(super) fn answer(self, answer: &SyncAnswer) {
+    pub(super) fn answer<R: Request<SyncRequest>>(self, answer: &R::Answer) {
         let Self { reply, pass, .. } = self;
-        reply.send(Bytes::from(encode(answer)));
+        reply.send(R::answer(answer));
         drop(pass);
     }
 }
@@ -236,7 +235,7 @@ impl SnapshotServer {
         if let Some(snapshot) = available.current(monotonic(), stale, place) {
             let answer = manifest_parts::cut(snapshot.height, &snapshot.manifest, 0);
             drop(available);
-            return asked.answer(&answer);
+            return asked.answer::<GetManifest>(&answer);
         }
         match &mut available.waiting {
             Some(waiting) if waiting.len() < WAITING_MAX => waiting.push(asked),
@@ -251,24 +250,21 @@ impl SnapshotServer {
 
     /// Returns the part of the manifest at `height` that starts at `offset`, if that snapshot is
     /// still available.
-    pub(super) fn manifest_from(&self, height: Height, offset: usize) -> SyncAnswer {
+    pub(super) fn manifest_from(&self, height: Height, offset: usize) -> Option<ManifestPart> {
         let mut available = self.available();
-        let snapshot = available.at_height(height);
-        let Some(snapshot) = snapshot else {
-            return SyncAnswer::Nothing;
-        };
+        let snapshot = available.at_height(height)?;
         manifest_parts::cut(height, &snapshot.manifest, offset)
     }
 
     /// Responds with a chunk of the snapshot at `height`, if that snapshot is still available.
     pub(super) fn chunk(&self, height: Height, index: usize, asked: PendingRequest) {
         let Some(chunks) = self.available().on_chunk_request(monotonic(), height) else {
-            return asked.answer(&SyncAnswer::Nothing);
+            return asked.answer::<GetChunk>(&None);
         };
         match chunks.try_send((index, asked)) {
             Ok(()) => {}
             Err(TrySendError::Full((_, asked))) => asked.reply.busy(),
-            Err(TrySendError::Disconnected((_, asked))) => asked.answer(&SyncAnswer::Nothing),
+            Err(TrySendError::Disconnected((_, asked))) => asked.answer::<GetChunk>(&None),
         }
     }
 
@@ -331,7 +327,7 @@ fn create_and_serve(server: Arc<SnapshotServer>) {
         .with_snapshot(ledger.reader().context(), |view| {
             let Some(view) = view else {
                 for asked in making.end(None) {
-                    asked.answer(&SyncAnswer::Nothing);
+                    asked.answer::<GetManifest>(&None);
                 }
                 return;
             };
@@ -350,7 +346,7 @@ fn create_and_serve(server: Arc<SnapshotServer>) {
                 chunks,
             };
             for asked in making.end(Some(snapshot)) {
-                asked.answer(&answer);
+                asked.answer::<GetManifest>(&answer);
             }
             serve_until_idle(&asked, IDLE_TIMEOUT, monotonic, |(index, asked)| {
                 send_chunk(view, index, asked, &ledger, &sending)
@@ -387,12 +383,11 @@ fn send_chunk(
     match view.chunk(index) {
         Ok(Some(bytes)) => {
             ledger.metrics().sync_chunks_served.inc();
-            asked.reply.send(with_permit(
-                Bytes::from(encode(&SyncAnswer::Chunk(bytes))),
-                permit,
-            ));
+            asked
+                .reply
+                .send(with_permit(GetChunk::answer(&Some(bytes)), permit));
         }
-        Ok(None) => asked.answer(&SyncAnswer::Nothing),
+        Ok(None) => asked.answer::<GetChunk>(&None),
         Err(error) => {
             tracing::warn!(%error, index, "cannot read a snapshot chunk");
             asked.reply.refuse("storage error on the serving node");

@@ -4,7 +4,6 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use bytes::Bytes;
 use mesh30k_backoff::Backoff;
 use mesh30k_chain_core::{
     ChunkOutcome, ChunkPlan, ChunkRequest, LATE_MS, NextStep, Offer, Offers, SnapshotFailed,
@@ -14,26 +13,21 @@ use mesh30k_consensus::finality::FinalTip;
 use mesh30k_consensus::finality::snapshot::{Assembler, Manifest, Pair, SnapshotError};
 use mesh30k_ledger::authority::Authority;
 use mesh30k_ledger::checkpoint::{Checkpoint, CheckpointError};
-use mesh30k_ledger::codec::{decode, encode};
 use mesh30k_ledger::types::{Hash, Height, TimeMs};
 use mesh30k_p2p::{Control, PeerId, RequestError};
 use mesh30k_runtime::clock::{monotonic, wall_us};
 use mesh30k_runtime::hubs::Role;
 use mesh30k_runtime::lanes;
+use mesh30k_runtime::request::{Request, call};
 use parking_lot::Mutex;
 
 use super::handle::LedgerHandle;
 use super::peers::Peers;
 use super::requests::Requests;
 use super::set_change_sync::follow_set_changes;
-use super::wire::{ANSWER_BYTES_MAX, SyncAnswer, SyncRequest};
+use super::wire::{GetBlocks, GetChunk, GetManifest, GetTip, SyncRequest};
 use super::{chain_gap, manifest_parts, snapshot_trust};
 
-/// Timeout of a request for anything but a chunk.
-const ANSWER_TIMEOUT: Duration = Duration::from_secs(10);
-/// Timeout of a chunk request. Several chunks may share a slow link, and a late one is hedged long
-/// before this.
-const CHUNK_TIMEOUT: Duration = Duration::from_secs(120);
 /// Mean pause after a busy response. With jitter it stays below [`LATE_MS`], so that the chunk is
 /// not requested twice.
 const BUSY_PAUSE: Duration = Duration::from_millis(1_500);
@@ -113,6 +107,15 @@ impl SnapshotSyncError {
             Self::ValidatorSetProof(error) => matches!(error, ValidatorSetProofError::Authority(_)),
             Self::CheckpointMismatch(_) | Self::Recovery => true,
             _ => false,
+        }
+    }
+}
+
+impl From<RequestError> for SnapshotSyncError {
+    fn from(error: RequestError) -> Self {
+        match error {
+            RequestError::Busy => Self::Busy,
+            other => Self::Peer(other.to_string()),
         }
     }
 }
@@ -517,27 +520,20 @@ impl<'a> SnapshotSync<'a> {
     }
 }
 
-/// Sends one request of a snapshot download, and returns the encoded [`SyncAnswer`].
+/// Sends one request of a snapshot download.
 ///
 /// # Errors
 /// Returns [`RequestError::Busy`] only after a pause with jitter, so the caller may ask again at
 /// once. A busy response that takes [`LATE_MS`] or longer counts as a timeout, so that a peer
 /// cannot use it to stall the caller.
-pub async fn request_snapshot_part(
+pub async fn request_snapshot_part<R: Request<SyncRequest>>(
     control: &Control,
     peer: PeerId,
-    request: &SyncRequest,
-) -> Result<Bytes, RequestError> {
+    request: R,
+) -> Result<R::Answer, RequestError> {
     let sent_at = monotonic();
-    let timeout = if matches!(request, SyncRequest::Chunk { .. }) {
-        CHUNK_TIMEOUT
-    } else {
-        ANSWER_TIMEOUT
-    };
-    let answer = control
-        .request(peer, lanes::SYNC, Bytes::from(encode(request)), timeout)
-        .await;
-    if answer == Err(RequestError::Busy) {
+    let answer = call(control, peer, request).await;
+    if matches!(answer, Err(RequestError::Busy)) {
         if monotonic().since_ms(sent_at) >= LATE_MS {
             return Err(RequestError::Timeout {
                 peer,
@@ -552,20 +548,6 @@ pub async fn request_snapshot_part(
     answer
 }
 
-async fn ask(
-    control: &Control,
-    peer: PeerId,
-    request: &SyncRequest,
-) -> Result<SyncAnswer, SnapshotSyncError> {
-    let answer = request_snapshot_part(control, peer, request)
-        .await
-        .map_err(|error| match error {
-            RequestError::Busy => SnapshotSyncError::Busy,
-            other => SnapshotSyncError::Peer(other.to_string()),
-        })?;
-    decode(&answer, ANSWER_BYTES_MAX).map_err(|error| SnapshotSyncError::Peer(error.to_string()))
-}
-
 /// Fetches and verifies the snapshot offer of `peer`. Returns `None` if the peer is below height
 /// `far`.
 async fn offer_of(
@@ -575,14 +557,9 @@ async fn offer_of(
     far: Height,
     followed: &Mutex<Option<Authority>>,
 ) -> Result<Option<Offer>, SnapshotSyncError> {
-    match ask(control, peer, &SyncRequest::Tip).await? {
-        SyncAnswer::Tip { height, .. } if height < far => return Ok(None),
-        SyncAnswer::Tip { .. } => {}
-        _ => {
-            return Err(SnapshotSyncError::Peer(
-                "unexpected response to a tip request".to_owned(),
-            ));
-        }
+    let (height, _) = request_snapshot_part(control, peer, GetTip).await?;
+    if height < far {
+        return Ok(None);
     }
     let manifest = tokio::time::timeout(MANIFEST_TIMEOUT, manifest_of(control, peer)).await;
     let manifest = manifest
@@ -619,11 +596,11 @@ async fn check_skipped_checkpoint(
     peer: PeerId,
     checkpoint: Checkpoint,
 ) -> Result<(), SnapshotSyncError> {
-    let request = SyncRequest::Blocks {
+    let request = GetBlocks {
         from: checkpoint.height,
         to: checkpoint.height,
     };
-    if let SyncAnswer::Blocks(blocks) = ask(control, peer, &request).await? {
+    if let Ok(blocks) = request_snapshot_part(control, peer, request).await? {
         for (block, _) in blocks {
             checkpoint.check_header(&block.header)?;
         }
@@ -635,9 +612,9 @@ async fn check_skipped_checkpoint(
 async fn manifest_of(control: &Control, peer: PeerId) -> Result<Manifest, SnapshotSyncError> {
     let chunks_max = manifest_parts::chunks_max();
     let mut bytes = Vec::new();
-    let mut next = Some(SyncRequest::Manifest);
-    while let Some(request) = next {
-        next = manifest_parts::join(&mut bytes, ask(control, peer, &request).await?, chunks_max)?;
+    let mut part = request_snapshot_part(control, peer, GetManifest).await?;
+    while let Some(next) = manifest_parts::join(&mut bytes, part, chunks_max)? {
+        part = request_snapshot_part(control, peer, next).await?;
     }
     let manifest = Manifest::decode(&bytes)?;
     if manifest.chunks.len() > chunks_max {
@@ -653,18 +630,10 @@ async fn chunk_of(
     height: Height,
 ) -> Result<Vec<u8>, ChunkOutcome> {
     let index = u32::try_from(ask.chunk).unwrap_or(u32::MAX);
-    let answer =
-        request_snapshot_part(control, ask.source, &SyncRequest::Chunk { height, index }).await;
-    let outcome = |error: RequestError| {
-        if error == RequestError::Busy {
-            ChunkOutcome::Busy
-        } else {
-            ChunkOutcome::Failed
-        }
-    };
-    match decode(&answer.map_err(outcome)?, ANSWER_BYTES_MAX) {
-        Ok(SyncAnswer::Chunk(bytes)) => Ok(bytes),
-        Ok(SyncAnswer::Nothing) => Err(ChunkOutcome::Absent),
-        Ok(_) | Err(_) => Err(ChunkOutcome::Wrong),
+    match request_snapshot_part(control, ask.source, GetChunk { height, index }).await {
+        Ok(chunk) => chunk.ok_or(ChunkOutcome::Absent),
+        Err(RequestError::Busy) => Err(ChunkOutcome::Busy),
+        Err(RequestError::Malformed { .. }) => Err(ChunkOutcome::Wrong),
+        Err(_) => Err(ChunkOutcome::Failed),
     }
 }

@@ -23,12 +23,12 @@ use mesh30k_ledger::state::{MemoryState, StateError, StateRead};
 use mesh30k_ledger::types::{Hash, Height, MemberName, NodeId};
 use mesh30k_ledger::validator_set_change::BlockResult;
 use mesh30k_p2p::PeerId;
+use mesh30k_runtime::request::call;
 use mesh30k_runtime::roster;
 use serde::{Deserialize, Serialize};
 
-use crate::chain_gap::ask_blocks;
 use crate::handle::LedgerHandle;
-use crate::wire::SyncAnswer;
+use crate::wire::GetBlocks;
 
 /// A snapshot that this node has refused. It has no effect once the node has a later block than
 /// `own_height`.
@@ -341,8 +341,7 @@ fn keeps_members(ledger: &LedgerHandle, pairs: &[Pair]) -> Result<bool, StateErr
 
 async fn has_block(ledger: &LedgerHandle, peer: PeerId, result: BlockResult) -> bool {
     let parent = Height(result.height.0.saturating_sub(1));
-    let Some(SyncAnswer::Blocks(blocks)) = ask_blocks(ledger.control(), peer, parent, 1).await
-    else {
+    let Ok(Ok(blocks)) = call(ledger.control(), peer, GetBlocks::after(parent, 1)).await else {
         return false;
     };
     blocks

@@ -1,21 +1,27 @@
 //! Sync server: serves blocks, votes and certified snapshots to peers.
 
+use std::fmt::Display;
 use std::sync::Arc;
 
+use mesh30k_ledger::block::Block;
 use mesh30k_ledger::codec::encode;
 use mesh30k_ledger::query;
-use mesh30k_ledger::types::{Epoch, Height, Round};
+use mesh30k_ledger::types::{Epoch, Hash, Height, Round};
 use mesh30k_p2p::Inbox;
 use mesh30k_runtime::access::{self, Rule};
 use mesh30k_runtime::fair_queue::FairQueue;
 use mesh30k_runtime::inbound::decode;
+use mesh30k_runtime::request::Request;
 use mesh30k_runtime::supervise;
 
 use super::driver::votes_answer;
 use super::handle::LedgerHandle;
 use super::poll_server::PollServer;
 use super::snapshot_server::{PendingRequest, SnapshotServer};
-use super::wire::{ANSWER_BYTES_MAX, BLOCKS_PER_ANSWER, SyncAnswer, SyncRequest};
+use super::wire::{
+    ANSWER_BYTES_MAX, BLOCKS_PER_ANSWER, Blocks, GetBlocks, GetBranch, GetCandidate, GetManifest,
+    GetManifestFrom, GetSetChanges, GetTip, GetVotes, Pruned, SyncRequest, Votes,
+};
 
 /// Maximum number of read-heavy requests served concurrently. Further requests are queued, up to a
 /// few per peer.
@@ -37,13 +43,13 @@ pub(crate) struct SyncError(String);
 
 const fn rule_of(request: &SyncRequest) -> &'static Rule {
     match request {
-        SyncRequest::Tip | SyncRequest::Branch => &access::SYNC_TIP,
-        SyncRequest::Blocks { .. } | SyncRequest::Candidate { .. } => &access::SYNC_BLOCKS,
+        SyncRequest::GetTip | SyncRequest::GetBranch => &access::SYNC_TIP,
+        SyncRequest::GetBlocks { .. } | SyncRequest::GetCandidate { .. } => &access::SYNC_BLOCKS,
         SyncRequest::NextBlocks { .. } => &access::SYNC_NEXT_BLOCKS,
-        SyncRequest::Votes { .. } => &access::SYNC_VOTES,
-        SyncRequest::Manifest => &access::SYNC_MANIFEST,
-        SyncRequest::Chunk { .. } | SyncRequest::ManifestFrom { .. } => &access::SYNC_CHUNK,
-        SyncRequest::ValidatorSetProof { .. } => &access::SYNC_VALIDATORS,
+        SyncRequest::GetVotes { .. } => &access::SYNC_VOTES,
+        SyncRequest::GetManifest => &access::SYNC_MANIFEST,
+        SyncRequest::GetChunk { .. } | SyncRequest::GetManifestFrom { .. } => &access::SYNC_CHUNK,
+        SyncRequest::GetSetChanges { .. } => &access::SYNC_VALIDATORS,
     }
 }
 
@@ -92,18 +98,12 @@ impl SyncServer {
         let server = Arc::clone(self);
         let places = Arc::clone(places);
         match request {
-            SyncRequest::Tip => {
-                let tip = self.ledger.reader().tip();
-                asked.answer(&SyncAnswer::Tip {
-                    height: tip.height,
-                    block: tip.block,
-                });
-            }
+            SyncRequest::GetTip => self.answer(&request, asked),
             SyncRequest::NextBlocks { after } => {
                 let reader = Arc::clone(self);
-                let read = move |range: SyncRequest| {
+                let read = move |from, to| {
                     reader
-                        .read(&range)
+                        .blocks(from, to)
                         .inspect_err(|error| tracing::warn!(%error, "cannot answer a poll"))
                         .ok()
                 };
@@ -113,7 +113,7 @@ impl SyncServer {
             }
             // Validators do not queue. Even a short disk read must not run on the threads that
             // handle votes.
-            SyncRequest::Votes { .. } if self.ledger.control().is_validator(&asked.peer) => {
+            SyncRequest::GetVotes { .. } if self.ledger.control().is_validator(&asked.peer) => {
                 supervise::spawn_blocking("sync-answer", move || server.answer(&request, asked));
             }
             _ => {
@@ -131,96 +131,57 @@ impl SyncServer {
     }
 
     fn answer(&self, request: &SyncRequest, asked: PendingRequest) {
-        let read = match request {
-            SyncRequest::Manifest => match self.place() {
-                Ok(place) => return self.snapshots.manifest(place, asked),
-                Err(error) => Err(error),
+        match *request {
+            SyncRequest::GetTip => {
+                let tip = self.ledger.reader().tip();
+                asked.answer::<GetTip>(&(tip.height, tip.block));
+            }
+            SyncRequest::GetBlocks { from, to } => send::<GetBlocks>(asked, self.blocks(from, to)),
+            SyncRequest::GetVotes { height } => send::<GetVotes>(asked, self.votes(height)),
+            SyncRequest::GetCandidate { height, block } => {
+                send::<GetCandidate>(asked, self.candidate(height, block))
+            }
+            SyncRequest::GetSetChanges { epoch, round } => send::<GetSetChanges>(
+                asked,
+                self.ledger.reader().validator_set_proof((epoch, round)),
+            ),
+            SyncRequest::GetBranch => send::<GetBranch>(asked, self.ledger.trust().branch_status()),
+            SyncRequest::GetManifest => match self.place() {
+                Ok(place) => self.snapshots.manifest(place, asked),
+                Err(error) => send::<GetManifest>(asked, Err(error)),
             },
-            SyncRequest::Chunk { height, index } => {
-                return self.snapshots.chunk(
-                    *height,
-                    usize::try_from(*index).unwrap_or(usize::MAX),
-                    asked,
-                );
+            SyncRequest::GetManifestFrom { height, offset } => {
+                let part = self.snapshots.manifest_from(height, offset as usize);
+                asked.answer::<GetManifestFrom>(&part);
             }
-            SyncRequest::ManifestFrom { height, offset } => Ok(self
-                .snapshots
-                .manifest_from(*height, usize::try_from(*offset).unwrap_or(usize::MAX))),
-            other => self.read(other),
-        };
-        match read {
-            Ok(answer) => asked.answer(&answer),
-            Err(error) => {
-                tracing::warn!(%error, ?request, "cannot answer a sync request");
-                asked.reply.refuse("storage error on the serving node");
+            SyncRequest::GetChunk { height, index } => {
+                self.snapshots.chunk(height, index as usize, asked)
             }
+            // `begin` passes polls to their own server.
+            SyncRequest::NextBlocks { .. } => {}
         }
     }
 
-    fn read(&self, request: &SyncRequest) -> Result<SyncAnswer, SyncError> {
-        Ok(match request {
-            SyncRequest::Blocks { from, to } => {
-                // Read the tip first, so that a block that becomes final meanwhile is not reported
-                // as pruned.
-                let is_final =
-                    (Height(1)..=self.ledger.reader().tip().height.min(*to)).contains(from);
-                let blocks = self.blocks(*from, *to)?;
-                if is_final && blocks.is_empty() {
-                    SyncAnswer::Pruned
-                } else {
-                    SyncAnswer::Blocks(blocks)
-                }
-            }
-            SyncRequest::Votes { height } => {
-                let known = self
-                    .ledger
-                    .role()
-                    .validator()
-                    .and_then(|side| votes_answer(&side.shared, *height));
-                match known {
-                    Some(answer) => answer,
-                    None => self.stored(*height)?.map_or(SyncAnswer::Nothing, |stored| {
-                        SyncAnswer::Certificate(stored.certificate)
-                    }),
-                }
-            }
-            SyncRequest::Candidate { height, block } => {
-                let unfinal = self
-                    .ledger
-                    .role()
-                    .validator()
-                    .and_then(|side| side.shared.core().unfinal_block(*block));
-                let found = match unfinal {
-                    Some(found) => Some(found),
-                    None => self
-                        .stored(*height)?
-                        .map(|stored| stored.block)
-                        .filter(|found| found.id() == *block),
-                };
-                found.map_or(SyncAnswer::Nothing, |found| {
-                    SyncAnswer::Candidate(Box::new(found))
-                })
-            }
-            SyncRequest::ValidatorSetProof { epoch, round } => {
-                let known = self.ledger.reader().validator_set_proof((*epoch, *round));
-                let known = known.map_err(|error| SyncError(error.to_string()))?;
-                known.map_or(SyncAnswer::Nothing, |proof| {
-                    SyncAnswer::ValidatorSetProof(Box::new(proof))
-                })
-            }
-            SyncRequest::Branch => SyncAnswer::Branch(
-                self.ledger
-                    .trust()
-                    .branch_status()
-                    .map_err(|error| SyncError(error.to_string()))?,
-            ),
-            // Handled in `begin` and `answer`.
-            SyncRequest::Tip
-            | SyncRequest::NextBlocks { .. }
-            | SyncRequest::Manifest
-            | SyncRequest::ManifestFrom { .. }
-            | SyncRequest::Chunk { .. } => SyncAnswer::Nothing,
+    fn votes(&self, height: Height) -> Result<Votes, SyncError> {
+        if let Some(side) = self.ledger.role().validator()
+            && let Some(votes) = votes_answer(&side.shared, height)
+        {
+            return Ok(votes);
+        }
+        Ok(match self.stored(height)? {
+            Some(stored) => Votes::Certified(Box::new(stored.certificate)),
+            None => Votes::Pending(Vec::new()),
         })
+    }
+
+    fn candidate(&self, height: Height, id: Hash) -> Result<Option<Block>, SyncError> {
+        if let Some(side) = self.ledger.role().validator()
+            && let Some(block) = side.shared.core().unfinal_block(id)
+        {
+            return Ok(Some(block));
+        }
+        let block = self.stored(height)?.map(|stored| stored.block);
+        Ok(block.filter(|block| block.id() == id))
     }
 
     /// Returns the epoch and round of the last final block.
@@ -239,17 +200,9 @@ impl SyncServer {
             .map_err(|error| SyncError(error.to_string()))
     }
 
-    fn blocks(
-        &self,
-        from: Height,
-        to: Height,
-    ) -> Result<
-        Vec<(
-            mesh30k_ledger::block::Block,
-            mesh30k_ledger::finality::Certificate,
-        )>,
-        SyncError,
-    > {
+    fn blocks(&self, from: Height, to: Height) -> Result<Result<Blocks, Pruned>, SyncError> {
+        // Read the tip first, so that a block that becomes final meanwhile is not reported as pruned.
+        let is_final = (Height(1)..=self.ledger.reader().tip().height.min(to)).contains(&from);
         let mut last = to.0.min(from.0.saturating_add(BLOCKS_PER_ANSWER - 1));
         // An outdated node must be able to decode the block that activates an upgrade, or it never
         // learns why it stops.
@@ -273,6 +226,20 @@ impl SyncServer {
             }
             blocks.push((stored.block, stored.certificate));
         }
-        Ok(blocks)
+        if is_final && blocks.is_empty() {
+            return Ok(Err(Pruned));
+        }
+        Ok(Ok(blocks))
+    }
+}
+
+/// Sends what was read from the store, or refuses the request.
+fn send<R: Request<SyncRequest>>(asked: PendingRequest, read: Result<R::Answer, impl Display>) {
+    match read {
+        Ok(answer) => asked.answer::<R>(&answer),
+        Err(error) => {
+            tracing::warn!(%error, request = R::NAME, "cannot answer a sync request");
+            asked.reply.refuse("storage error on the serving node");
+        }
     }
 }

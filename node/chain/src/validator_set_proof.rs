@@ -1,18 +1,11 @@
 //! Client for validator-set proof requests.
 
-use std::time::Duration;
-
-use bytes::Bytes;
 use mesh30k_chain_core::ValidatorSetProof;
-use mesh30k_ledger::codec::{decode, encode};
 use mesh30k_ledger::types::{Epoch, Round};
 use mesh30k_p2p::{Control, PeerId};
-use mesh30k_runtime::lanes;
+use mesh30k_runtime::request::call;
 
-use super::wire::{ANSWER_BYTES_MAX, SyncAnswer, SyncRequest};
-
-/// Timeout of one request.
-const TIMEOUT: Duration = Duration::from_secs(5);
+use super::wire::GetSetChanges;
 
 /// Requests the validator-set changes after an epoch and round from `peer`, without verifying them.
 /// Returns `None` if the peer does not respond or has no proof.
@@ -21,27 +14,20 @@ pub(crate) async fn ask(
     peer: PeerId,
     after: (Epoch, Round),
 ) -> Option<ValidatorSetProof> {
-    let body = Bytes::from(encode(&SyncRequest::ValidatorSetProof {
-        epoch: after.0,
-        round: after.1,
-    }));
-    let answer = control
-        .request(peer, lanes::SYNC, body, TIMEOUT)
+    let (epoch, round) = after;
+    let proof = call(control, peer, GetSetChanges { epoch, round })
         .await
-        .ok()?;
-    proof_in(&answer, after)
+        .ok()??;
+    Some(changes_after(proof, after))
 }
 
-/// Decodes an answer, without the changes up to `after`. Verification skips those, so a forged one
+/// Returns a proof without the changes up to `after`. Verification skips those, so a forged one
 /// could otherwise be stored in place of the real one.
-fn proof_in(answer: &[u8], after: (Epoch, Round)) -> Option<ValidatorSetProof> {
-    let Ok(SyncAnswer::ValidatorSetProof(mut proof)) = decode(answer, ANSWER_BYTES_MAX) else {
-        return None;
-    };
+fn changes_after(mut proof: ValidatorSetProof, after: (Epoch, Round)) -> ValidatorSetProof {
     proof
         .validator_set_changes
         .retain(|change| change.leads_to() > after);
-    Some(*proof)
+    proof
 }
 
 #[cfg(test)]
@@ -99,8 +85,7 @@ mod tests {
             validator_set_changes,
             certificate: None,
         };
-        let answer = encode(&SyncAnswer::ValidatorSetProof(Box::new(sent)));
-        let received = proof_in(&answer, (Epoch(2), Round(0))).unwrap();
+        let received = changes_after(sent, (Epoch(2), Round(0)));
         assert_eq!(received.validator_set_changes, [change(Epoch(2))]);
     }
 }

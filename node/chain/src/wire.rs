@@ -1,14 +1,18 @@
 //! Wire messages of the ledger protocols.
 
+use std::time::Duration;
+
 use borsh::{BorshDeserialize, BorshSerialize};
-use mesh30k_chain_core::{BranchStatus, ValidatorSetProof};
+use mesh30k_chain_core::{BranchStatus, LONG_POLL_MS, ValidatorSetProof};
 use mesh30k_consensus::finality::agreement::Stance;
 use mesh30k_consensus::finality::complaint::SignedComplaint;
 use mesh30k_ledger::block::Block;
 use mesh30k_ledger::finality::{Certificate, Header, SignedHeader, SignedVote};
 use mesh30k_ledger::transaction::SignedTransaction;
 use mesh30k_ledger::types::{Epoch, Hash, Height, Round, TxId};
-use mesh30k_runtime::lanes;
+use mesh30k_p2p::DIAL_BACK_TIMEOUT;
+use mesh30k_runtime::request::{DISK_TIME, MEMORY_TIME};
+use mesh30k_runtime::{lanes, requests};
 
 use super::sponsor::Solution;
 
@@ -39,70 +43,70 @@ pub struct Announcement {
     pub block: Option<Block>,
 }
 
-/// A request on the `sync` lane.
-#[derive(Clone, Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize)]
-pub enum SyncRequest {
-    /// Requests the peer's last final block.
-    Tip,
-    /// Requests an inclusive range of final blocks.
-    Blocks {
-        /// First height.
-        from: Height,
-        /// Last height.
-        to: Height,
-    },
-    /// Requests the votes or the certificate for this height.
-    Votes { height: Height },
-    /// Requests the manifest of a certified snapshot.
-    Manifest,
-    /// Requests a chunk of the snapshot at this height.
-    Chunk {
-        /// The snapshot's height, from its manifest.
-        height: Height,
-        index: u32,
-    },
-    /// Requests a proof of the validator-set changes since this epoch and round.
-    ValidatorSetProof { epoch: Epoch, round: Round },
-    /// Requests the manifest at this height, starting at byte `offset`.
-    ManifestFrom { height: Height, offset: u32 },
-    /// Long-polls for the final blocks above this height. If none appears within a few seconds, the
-    /// response is the peer's tip.
-    NextBlocks { after: Height },
-    /// Asks which recoveries of a private mesh the peer follows.
-    Branch,
-    /// Requests the block with this height and id, which need not be final.
-    Candidate { height: Height, block: Hash },
+/// The service time of a snapshot's parts. A peer may scan its whole state first, and a late chunk
+/// is hedged long before this.
+const SNAPSHOT_TIME: Duration = Duration::from_secs(15);
+
+requests! {
+    /// A request on the `sync` lane.
+    pub enum SyncRequest on lanes::SYNC {
+        /// Requests the height and the id of the peer's last final block.
+        GetTip -> (Height, Hash);
+        /// Requests an inclusive range of final blocks. The answer may have fewer.
+        GetBlocks { from: Height, to: Height } -> Result<Blocks, Pruned>, within DISK_TIME;
+        /// Requests the votes or the certificate for this height.
+        GetVotes { height: Height } -> Votes;
+        /// Requests the manifest of a certified snapshot.
+        GetManifest -> Option<ManifestPart>, within SNAPSHOT_TIME;
+        /// Requests an encoded chunk of the snapshot at this height.
+        GetChunk { height: Height, index: u32 } -> Option<Vec<u8>>, within SNAPSHOT_TIME;
+        /// Requests one page of the validator-set changes since this epoch and round. The last page
+        /// includes a certificate signed by the current set.
+        GetSetChanges { epoch: Epoch, round: Round } -> Option<ValidatorSetProof>, within DISK_TIME;
+        /// Requests the manifest at this height, starting at byte `offset`.
+        GetManifestFrom { height: Height, offset: u32 } -> Option<ManifestPart>, within DISK_TIME;
+        /// Long-polls for the final blocks above this height. The answer is empty if none appears.
+        NextBlocks { after: Height } -> Result<Blocks, Pruned>,
+            within Duration::from_millis(LONG_POLL_MS).saturating_add(MEMORY_TIME);
+        /// Asks which recoveries of a private mesh the peer follows.
+        GetBranch -> BranchStatus, up to 4 << 10;
+        /// Requests the block with this height and id, which need not be final.
+        GetCandidate { height: Height, block: Hash } -> Option<Block>, within DISK_TIME;
+    }
 }
 
-/// A response on the `sync` lane.
-#[derive(Clone, Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize)]
-pub enum SyncAnswer {
-    /// The last final block.
-    Tip { height: Height, block: Hash },
-    /// Consecutive final blocks with their certificates. There may be fewer than requested.
-    Blocks(Vec<(Block, Certificate)>),
-    /// The certificate for the requested height.
-    Certificate(Certificate),
-    /// The votes for the requested height, which is not final on the responding node.
-    Votes(Vec<SignedVote>),
-    /// An encoded manifest, or its last part.
-    Manifest(Vec<u8>),
-    /// An encoded chunk.
-    Chunk(Vec<u8>),
-    /// The requested data is not available.
-    Nothing,
-    /// One page of validator-set changes. The last page includes a certificate signed by the
-    /// current set.
-    ValidatorSetProof(Box<ValidatorSetProof>),
-    /// A part of the manifest at this height. More parts follow.
-    ManifestPart { height: Height, bytes: Vec<u8> },
-    /// The responding node has pruned the first requested block, or skipped it with a snapshot. The
-    /// requester must ask a validator or an archive node, or sync from a snapshot.
-    Pruned,
-    /// The branch that the responding node follows.
-    Branch(BranchStatus),
-    /// The requested block, without a certificate.
-    Candidate(Box<Block>),
+impl GetBlocks {
+    /// Requests up to `count` blocks above the height `tip`.
+    pub fn after(tip: Height, count: u64) -> Self {
+        Self {
+            from: tip.next(),
+            to: Height(tip.0.saturating_add(count)),
+        }
+    }
+}
+
+/// Consecutive final blocks with their certificates.
+pub type Blocks = Vec<(Block, Certificate)>;
+
+/// The peer has pruned the first requested block, or skipped it with a snapshot. The requester must
+/// ask a validator or an archive node, or sync from a snapshot.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize)]
+pub struct Pruned;
+
+/// What a peer knows about the votes at a height.
+#[derive(Debug, BorshSerialize, BorshDeserialize)]
+pub enum Votes {
+    Certified(Box<Certificate>),
+    /// The peer has no certificate.
+    Pending(Vec<SignedVote>),
+}
+
+/// A part of the encoded manifest of the snapshot at `height`.
+#[derive(Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize)]
+pub struct ManifestPart {
+    pub height: Height,
+    pub bytes: Vec<u8>,
+    pub is_last: bool,
 }
 
 /// A message from a validator to all other validators on the `vote` lane.
@@ -119,17 +123,18 @@ pub enum ValidatorNotice {
     Stance(Box<Stance>),
 }
 
-/// A message on the `tx` lane. It is sent one-way, or as a request if a response is expected.
-#[derive(Clone, Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize)]
-pub enum TxMessage {
-    /// Transactions for a validator's mempool.
-    Submit(Vec<SignedTransaction>),
-    /// A request to sponsor the registration of a node that has no funds. The response is a
-    /// [`SponsorAnswer`].
-    Sponsor(SponsorRequest),
-    /// An ordinary node's transactions. The receiver verifies them and forwards the new ones to the
-    /// leader.
-    Relay(Vec<SignedTransaction>),
+requests! {
+    /// A message on the `tx` lane.
+    pub enum TxMessage on lanes::TX {
+        /// Transactions for a validator's mempool.
+        Submit(Vec<SignedTransaction>);
+        /// A request to sponsor the registration of a node that has no funds. The validator may
+        /// dial the node back first.
+        Sponsor(SponsorRequest) -> SponsorAnswer, within DIAL_BACK_TIMEOUT, up to 4 << 10;
+        /// An ordinary node's transactions. The receiver verifies them and forwards the new ones to
+        /// the leader.
+        Relay(Vec<SignedTransaction>);
+    }
 }
 
 /// A joining node's request for a validator to pay its registration fee.
@@ -155,7 +160,7 @@ pub enum SponsorAnswer {
 #[cfg(test)]
 pub(crate) mod tests {
     use mesh30k_ledger::block::MAX_BLOCK_BYTES;
-    use mesh30k_ledger::codec::{decode, encode};
+    use mesh30k_ledger::codec::encode;
     use mesh30k_ledger::finality::{NodeSignature, Phase};
     use mesh30k_ledger::key_policy::KeyPolicy;
     use mesh30k_ledger::keys::SecretKey;
@@ -163,6 +168,7 @@ pub(crate) mod tests {
     use mesh30k_ledger::signing::ChainContext;
     use mesh30k_ledger::transaction::Transaction;
     use mesh30k_ledger::types::{ChainId, Epoch, NodeId, Round, TimeMs, Uftns};
+    use mesh30k_runtime::request::Request as _;
 
     use super::*;
 
@@ -223,9 +229,7 @@ pub(crate) mod tests {
     fn largest_block_fits_in_sync_response() {
         let (block, certificate) = largest();
         assert!((MAX_BLOCK_BYTES - 16_384..=MAX_BLOCK_BYTES).contains(&encode(&block).len()));
-        let answer = encode(&SyncAnswer::Blocks(vec![(block, certificate)]));
-        assert!(
-            matches!(decode(&answer, ANSWER_BYTES_MAX), Ok(SyncAnswer::Blocks(blocks)) if blocks.len() == 1)
-        );
+        let answer = GetBlocks::answer(&Ok(vec![(block, certificate)]));
+        assert!(answer.len() <= GetBlocks::ANSWER_BYTES_MAX);
     }
 }

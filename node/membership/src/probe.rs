@@ -23,7 +23,7 @@ use rustix::io::Errno;
 use tokio::net::{TcpStream, lookup_host};
 use tokio::time::timeout;
 
-use crate::control::{ControlMessage, ControlRequest};
+use crate::control::ControlMessage;
 
 /// Timeout for each protocol layer: DNS, TCP connection, libp2p handshake, chain identification
 /// (the greeting) and clock request.
@@ -248,7 +248,7 @@ async fn greet(
 async fn clock_ahead_ms(control: &Control, context: &ChainContext, peer: PeerId) -> Option<i64> {
     let mut sealer = EnvelopeCodec::new(context, NodeId(0), 0);
     let sent = TimeUs(wall_us());
-    let question = encode(&ControlMessage::Request(ControlRequest::Clock));
+    let question = encode(&ControlMessage::GetClock);
     let question = sealer
         .seal(sent, TimeUs(i64::MAX), question)
         .encode()

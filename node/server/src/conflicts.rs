@@ -188,14 +188,10 @@ async fn inject(
 
 impl From<ConflictError> for ApiError {
     fn from(error: ConflictError) -> Self {
-        use ConflictError::{
-            NoAgent, NoConflict, NoCoordinator, NoSector, Refused, Unanswered, Unexpected,
-        };
+        use ConflictError::{NoAgent, NoConflict, NoCoordinator, NoSector, Refused, Unanswered};
         match error {
             NoSector(_) | NoAgent(_) | NoConflict(_) => Self::not_found(error.to_string()),
-            NoCoordinator(_) | Unanswered { .. } | Unexpected => {
-                Self::unavailable(error.to_string())
-            }
+            NoCoordinator(_) | Unanswered { .. } => Self::unavailable(error.to_string()),
             Refused(why) => Self::refused(why),
         }
     }

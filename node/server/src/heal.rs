@@ -7,7 +7,7 @@ use mesh30k_api::heal::HealReport;
 use mesh30k_api::transactions::HexBody;
 use mesh30k_ledger::codec::decode;
 use mesh30k_ledger::types::Scope;
-use mesh30k_repair::heal::{HealRun, Request};
+use mesh30k_repair::heal::{HealRequest, HealRun};
 use mesh30k_types::command::MAX_SIGNED_COMMAND_BYTES;
 
 use super::extract::{Body, Segment, unhex};
@@ -33,7 +33,7 @@ async fn dry_run(
     State(state): State<ApiState>,
     Segment(scope): Segment<Scope>,
 ) -> Result<Json<HealReport>, ApiError> {
-    run(&state, Request::DryRun(scope)).await
+    run(&state, HealRequest::DryRun { scope }).await
 }
 
 async fn heal(
@@ -46,10 +46,10 @@ async fn heal(
             sentence(&error)
         ))
     })?;
-    run(&state, Request::Order(order)).await
+    run(&state, HealRequest::Order { signed: order }).await
 }
 
-async fn run(state: &ApiState, request: Request) -> Result<Json<HealReport>, ApiError> {
+async fn run(state: &ApiState, request: HealRequest) -> Result<Json<HealReport>, ApiError> {
     let member = state.member()?;
     let scope = request.scope();
     member

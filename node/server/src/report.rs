@@ -1,7 +1,6 @@
 //! Mesh-wide report routes: SLIs, nodes and slow agents.
 
 use std::cmp::Reverse;
-use std::time::Duration;
 
 use axum::Json;
 use axum::extract::State;
@@ -10,7 +9,7 @@ use mesh30k_api::mesh::SlowRow;
 use mesh30k_api::nodes::NodeRow;
 use mesh30k_api::report::SliReport;
 use mesh30k_ledger::types::{AgentClass, AgentId, ClusterId, NodeId, SectorId};
-use mesh30k_membership::control::ControlRequest;
+use mesh30k_membership::control::Ping;
 use mesh30k_membership::mesh::MeshHandle;
 use mesh30k_membership_core::agent_state::AgentState;
 use mesh30k_membership_core::sli::{Granularity, Window};
@@ -27,7 +26,6 @@ use super::versions::release_of;
 
 /// Number of nodes per page. The nodes on a page are pinged concurrently.
 const NODE_ROWS: usize = 16;
-const ASK_TIMEOUT: Duration = Duration::from_secs(2);
 /// Default number of slow agents listed.
 const SLOW_ROWS: u16 = 10;
 
@@ -132,10 +130,7 @@ async fn version_of(
     peer: &PeerId,
 ) -> Option<String> {
     if node != mesh.me() {
-        mesh.post()
-            .ask(node, ControlRequest::Probe(node), ASK_TIMEOUT)
-            .await
-            .ok()?;
+        mesh.post().ask(node, Ping).await.ok()?;
     }
     // A member of a private mesh can answer before its announcement has arrived.
     match release_of(control, peer) {

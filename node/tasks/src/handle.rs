@@ -4,6 +4,7 @@ use std::convert::Infallible;
 use std::path::Path;
 use std::sync::Arc;
 
+use bytes::Bytes;
 use mesh30k_api::agents::ContextRow;
 use mesh30k_api::data_sets::MemberData;
 use mesh30k_api::diagnosis::Finding;
@@ -16,6 +17,7 @@ use mesh30k_ledger::types::{AccountId, Hash, NodeId, Skill, Uftns};
 use mesh30k_membership_core::conflict::Work;
 use mesh30k_p2p::{AcceptError, Inbound, Inbox, PeerId};
 use mesh30k_runtime::private_file::FileError;
+use mesh30k_runtime::request::Request as _;
 use mesh30k_runtime::supervise::{spawn, spawn_restarted};
 use mesh30k_runtime::{access, lanes};
 use mesh30k_tasks_core::person::Person;
@@ -45,7 +47,7 @@ use crate::verifier::Verifier;
 use crate::wire::{
     AttestRequest, CheckpointRequest, ContextListRequest, ContextTicketRequest, ContextsRequest,
     DataRequest, FilesRequest, HoldingsRequest, KeyRequest, LogRequest, LogTailsRequest,
-    MESSAGE_BYTES_MAX, OfferFor, OfferRequest, RanksRequest, Request, Reservation, RunOrder,
+    MESSAGE_BYTES_MAX, OfferFor, OfferRequest, RanksRequest, Refusable, Reservation, RunOrder,
     RunUsageRequest, TaskCall, USAGE_RUNS_MAX, UnreserveRequest, UsageRequest,
 };
 
@@ -432,7 +434,7 @@ impl TaskHandle {
                 continue;
             };
             match permit {
-                Err(reason) => reply.send(refuse(Failure::busy(reason)).into()),
+                Err(reason) => reply.send(refuse(Failure::busy(reason))),
                 Ok(permit) => {
                     let handle = self.clone();
                     spawn("task-request", async move {
@@ -443,7 +445,7 @@ impl TaskHandle {
                                     tracing::debug!(%peer, %refusal, "task request refused");
                                     refuse(refusal)
                                 });
-                        reply.send(answer.into());
+                        reply.send(answer);
                         drop(permit);
                     });
                 }
@@ -452,7 +454,7 @@ impl TaskHandle {
     }
 
     /// Returns the encoded answer to a request.
-    async fn answer(&self, peer: PeerId, call: TaskCall) -> Result<Vec<u8>, Failure> {
+    async fn answer(&self, peer: PeerId, call: TaskCall) -> Refusable<Bytes> {
         let from = self
             .services
             .ledger
@@ -466,115 +468,100 @@ impl TaskHandle {
         }
         Ok(match call {
             TaskCall::Offer(request) => {
-                let OfferRequest {
-                    program,
-                    mounts,
-                    token,
-                } = *request;
-                accept::<OfferRequest>(
-                    self.host
-                        .offer(
-                            Person {
-                                node: from.id,
-                                token,
-                            },
-                            program,
-                            mounts,
-                        )
-                        .await?,
-                )
+                let person = Person {
+                    node: from.id,
+                    token: request.token,
+                };
+                let offer = self.host.offer(person, request.program, request.mounts);
+                OfferRequest::answer(&Ok(offer.await?))
             }
             TaskCall::Commands(batch) => {
-                accept::<Commands<RunOrder>>(self.host.apply(peer, &from, *batch).await?)
+                Commands::<RunOrder>::answer(&Ok(self.host.apply(peer, &from, batch).await?))
             }
-            TaskCall::Watch(watch) => accept::<Watch>(self.host.watch(from.id, *watch).await),
+            TaskCall::Watch(watch) => Watch::answer(&Ok(self.host.watch(from.id, watch).await)),
             TaskCall::StartTimes(times) => {
-                self.host.set_start_times(from.id, *times);
-                accept::<StartTimes>(())
+                self.host.set_start_times(from.id, times);
+                StartTimes::answer(&Ok(()))
             }
             TaskCall::Key(request) => {
-                accept::<KeyRequest>(self.host.key(&from, request.release).await?)
+                KeyRequest::answer(&Ok(self.host.key(&from, request.release).await?))
             }
             TaskCall::Attest(request) => {
                 let AttestRequest {
                     receipt,
                     evidence,
                     ticket,
-                } = *request;
+                } = request;
                 let permit = self
                     .services
                     .control
                     .admit(peer, &access::TASK_ATTEST.quota);
                 let _permit = permit.map_err(|error| Failure::busy(error.to_string()))?;
-                accept::<AttestRequest>(
-                    self.verifier
-                        .attest(from.id, &receipt, evidence, &ticket)
-                        .await?,
-                )
+                AttestRequest::answer(&Ok(self
+                    .verifier
+                    .attest(from.id, &receipt, evidence, &ticket)
+                    .await?))
             }
             TaskCall::Log(request) => {
                 let LogRequest {
                     run,
                     stream,
                     offset,
-                } = *request;
-                accept::<LogRequest>(self.executor.log((from.id, run), stream, offset).await?)
+                } = request;
+                LogRequest::answer(&Ok(self
+                    .executor
+                    .log((from.id, run), stream, offset)
+                    .await?))
             }
             TaskCall::LogTails(request) => {
-                accept::<LogTailsRequest>(self.executor.log_tails((from.id, request.0)).await?)
+                LogTailsRequest::answer(&Ok(self.executor.log_tails((from.id, request.0)).await?))
             }
             TaskCall::RunUsage(request) => {
                 let runs = request.0.into_iter().take(USAGE_RUNS_MAX);
-                accept::<RunUsageRequest>(
-                    runs.map(|run| self.executor.usage_of((from.id, run)))
-                        .collect(),
-                )
+                RunUsageRequest::answer(&Ok(runs
+                    .map(|run| self.executor.usage_of((from.id, run)))
+                    .collect()))
             }
             TaskCall::Checkpoint(request) => {
-                accept::<CheckpointRequest>(self.host.offer_checkpoint(from.id, request.0)?)
+                CheckpointRequest::answer(&Ok(self.host.offer_checkpoint(from.id, request.0)?))
             }
-            TaskCall::Files(request) => accept::<FilesRequest>(
-                self.executor
-                    .query_files((from.id, request.run), request.query)
-                    .await?,
-            ),
+            TaskCall::Files(request) => FilesRequest::answer(&Ok(self
+                .executor
+                .query_files((from.id, request.run), request.query)
+                .await?)),
             TaskCall::Ranks(request) => {
-                accept::<RanksRequest>(self.tasks.ranks(from.id, request.0)?)
+                RanksRequest::answer(&Ok(self.tasks.ranks(from.id, request.0)?))
             }
             TaskCall::Reserve(reservation) => {
-                accept::<Reservation>(self.host.reserve(&from, &reservation).await?)
+                Reservation::answer(&Ok(self.host.reserve(&from, &reservation).await?))
             }
             TaskCall::Unreserve(request) => {
                 self.executor.release(from.id, request.0);
-                accept::<UnreserveRequest>(())
+                UnreserveRequest::answer(&Ok(()))
             }
             TaskCall::Holdings(_) => {
                 self.pool.check_member(from.id)?;
-                accept::<HoldingsRequest>(self.services.sandbox.pool().holdings())
+                HoldingsRequest::answer(&Ok(self.services.sandbox.pool().holdings()))
             }
             TaskCall::Data(request) => {
                 self.executor.check_consent(from.id)?;
-                accept::<DataRequest>(Box::pin(self.pool.own_data(request.paths)).await?)
+                DataRequest::answer(&Ok(Box::pin(self.pool.own_data(request.paths)).await?))
             }
-            TaskCall::Usage(_) => accept::<UsageRequest>(self.pool.answer(from.id).await?),
+            TaskCall::Usage(_) => UsageRequest::answer(&Ok(self.pool.answer(from.id).await?)),
             TaskCall::Contexts(request) => {
-                accept::<ContextsRequest>(self.contexts.news(from.id, from.account, &request.0))
+                ContextsRequest::answer(&Ok(self.contexts.news(from.id, from.account, &request.0)))
             }
             TaskCall::ContextTicket(request) => {
-                accept::<ContextTicketRequest>(self.contexts.grant(from.id, &request.0).await?)
+                ContextTicketRequest::answer(&Ok(self.contexts.grant(from.id, &request.0).await?))
             }
             TaskCall::ContextList(_) => {
-                accept::<ContextListRequest>(self.contexts.list(from.account))
+                ContextListRequest::answer(&Ok(self.contexts.list(from.account)))
             }
         })
     }
 }
 
-fn accept<R: Request>(answer: R::Answer) -> Vec<u8> {
-    encode(&Ok::<_, Failure>(answer))
-}
-
 /// A refusal has the same encoding for every type of answer.
-fn refuse(refusal: Failure) -> Vec<u8> {
-    encode(&Err::<(), _>(refusal))
+fn refuse(refusal: Failure) -> Bytes {
+    encode(&Err::<(), _>(refusal)).into()
 }

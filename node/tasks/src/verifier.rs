@@ -2,7 +2,6 @@
 //! sector's coordinator.
 
 use std::sync::Arc;
-use std::time::Duration;
 
 use mesh30k_api::resources::ResourceOffer;
 use mesh30k_blobs::Lease;
@@ -21,13 +20,11 @@ use tokio::sync::{Semaphore, SemaphorePermit};
 use crate::executor::{DEFAULT_PRIORITY, Executor, Finished, Origin};
 use crate::seal::opens_wrong_bytes;
 use crate::services::{Services, blocking};
-use crate::wire::Evidence;
+use crate::wire::{CHECK_TIMEOUT, Evidence};
 
 /// Maximum size of the module and stdin of a disputed job, in bytes. The blob quota and the timeout
 /// limit its mounts.
 const INPUT_BYTES_MAX: u64 = 256 << 20;
-/// How long fetching, compiling and running a disputed job may take.
-pub(crate) const CHECK_TIMEOUT: Duration = Duration::from_secs(240);
 /// A run continues this far beyond the fuel in question, because the sandbox meters in slices.
 pub(crate) const FUEL_MARGIN: u64 = 1_000_000_000;
 

@@ -1,22 +1,22 @@
 //! Messages on the task lane.
-//!
-//! A request is a [`TaskCall`]. Its answer is a `Result` with a [`Failure`] or the
-//! [`Request::Answer`] of its type.
+
+use std::time::Duration;
 
 use borsh::{BorshDeserialize, BorshSerialize};
 use mesh30k_arrival_core::event::SignedEvent;
 use mesh30k_blobs::Ticket;
-use mesh30k_ledger::codec::decode;
 use mesh30k_ledger::features::escrow::{Attestation, TaskReceipt, TaskReport};
 use mesh30k_ledger::keys::Signature;
 use mesh30k_ledger::types::{AgentId, Hash, NodeId, Purpose, TxId};
-use mesh30k_runtime::lanes;
+use mesh30k_runtime::request::DISK_TIME;
+use mesh30k_runtime::{lanes, requests};
 use mesh30k_tasks_core::attached::{CallChain, Usage};
 use mesh30k_tasks_core::contexts::Version;
 pub use mesh30k_tasks_core::order::ReservationId;
 use mesh30k_tasks_core::order::{Order, Quote, RunId, Signed, Work};
 use mesh30k_tasks_core::pool::UsageReport;
 use mesh30k_tasks_core::queue::Holding;
+use mesh30k_tasks_core::reservations::LONG_POLL_MS;
 use mesh30k_tasks_core::run::{Applied, Changes, Commands, StartTimes, Superseded, Watch};
 use mesh30k_types::agent_name::AgentName;
 use mesh30k_types::blob::BlobRef;
@@ -37,89 +37,65 @@ pub(crate) const LOG_BYTES_MAX: usize = 64 << 10;
 /// Maximum number of runs in a [`RunUsageRequest`].
 pub const USAGE_RUNS_MAX: usize = 256;
 
-/// A request with the type of its answer.
-pub trait Request: Into<TaskCall> {
-    /// What the other node returns, unless it refuses the request.
-    type Answer: BorshSerialize + BorshDeserialize;
+/// How long fetching, compiling and running a disputed job may take.
+pub(crate) const CHECK_TIMEOUT: Duration = Duration::from_secs(240);
+/// The service time of figures that a user waits for, and that may be missing.
+const STATUS_TIME: Duration = Duration::from_secs(1);
+/// The service time of a log. It is short, because a sleeping host delays the client's other
+/// requests.
+const LOG_TIME: Duration = Duration::from_secs(3);
 
-    /// Decodes another node's answer.
-    ///
-    /// # Errors
-    /// Returns the node's refusal as a claim, or says that the answer is malformed.
-    fn decode_answer(bytes: &[u8]) -> Result<Self::Answer, Failure> {
-        match decode::<Result<Self::Answer, Failure>>(bytes, MESSAGE_BYTES_MAX) {
-            Ok(answer) => answer.map_err(|refusal| refusal.claimed_by_peer(false)),
-            Err(error) => Err(Failure::declined(format!("malformed answer: {error}"))),
-        }
-    }
-}
+/// An answer, or the other node's refusal.
+pub type Refusable<T> = Result<T, Failure>;
 
-macro_rules! requests {
-    ($($(#[$doc:meta])* $variant:ident($request:ty) -> $answer:ty;)*) => {
-        /// A request to a host or a validator.
-        #[derive(Clone, Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize)]
-        pub enum TaskCall {
-            $($(#[$doc])* $variant(Box<$request>),)*
-        }
-
-        $(
-            impl From<$request> for TaskCall {
-                fn from(request: $request) -> Self {
-                    Self::$variant(Box::new(request))
-                }
-            }
-
-            impl Request for $request {
-                type Answer = $answer;
-            }
-        )*
-    };
-}
-
-// The position of a row is its encoding, so new rows go at the end.
 requests! {
-    /// Asks for the price and the expected delay of parts.
-    Offer(OfferRequest) -> HostOffer;
-    /// Orders, stops and releases runs.
-    Commands(Commands<RunOrder>) -> Result<Applied, Superseded>;
-    /// Waits for changes of the caller's runs.
-    Watch(Watch) -> Result<Changes<Delivery>, Superseded>;
-    StartTimes(StartTimes) -> ();
-    /// Asks for the key of a paid output.
-    Key(KeyRequest) -> Hash;
-    /// Asks a validator to check the evidence and to confirm that a receipt is false.
-    Attest(AttestRequest) -> Attestation;
-    /// Reads what a native run has written to a stream so far. The answer is empty if there is
-    /// nothing new.
-    Log(LogRequest) -> Vec<u8>;
-    /// Reads the ends of both streams of a native run that has no result, if the host has them.
-    LogTails(LogTailsRequest) -> Option<LogTails>;
-    /// Takes a place in the host's queue, and waits for its turn.
-    Reserve(Reservation) -> ReservationState;
-    /// Gives up a reservation, unless a run has taken it over.
-    Unreserve(UnreserveRequest) -> ();
-    /// Asks a member what each person holds there, for fair shares across the pool.
-    Holdings(HoldingsRequest) -> Vec<Holding>;
-    /// Asks a member of a private mesh for its resources and its jobs by person.
-    Usage(UsageRequest) -> UsageReport;
-    /// Asks which context switches the caller's agents have missed.
-    Contexts(ContextsRequest) -> ContextNews;
-    /// Asks the sender of a context for permission to fetch it. It gives none if it has cancelled
-    /// the switch.
-    ContextTicket(ContextTicketRequest) -> Option<Ticket>;
-    /// Asks for the context of each agent that the caller may use.
-    ContextList(ContextListRequest) -> Vec<(AgentId, AgentName, Option<Hash>)>;
-    /// Asks for a host's data sets, and for each path whether its jobs find it.
-    Data(DataRequest) -> (Vec<DirName>, Vec<bool>);
-    /// Asks for the latest checkpoint of a native run.
-    Checkpoint(CheckpointRequest) -> CheckpointOffer;
-    /// Lists or reads the files of a native run. The answer is `None` unless its program is
-    /// running.
-    Files(FilesRequest) -> Option<FileAnswer>;
-    /// Asks a requester where the ranks of a task run. Only the host of one of them gets an answer.
-    Ranks(RanksRequest) -> Vec<RankRun>;
-    /// Asks what each of these native runs has used so far.
-    RunUsage(RunUsageRequest) -> Vec<Option<RunUsage>>;
+    /// A request to a host or a validator.
+    pub enum TaskCall on lanes::TASK {
+        /// Asks for the price and the expected delay of parts.
+        Offer(OfferRequest) -> Refusable<HostOffer>;
+        /// Orders, stops and releases runs.
+        Commands(Commands<RunOrder>) -> Refusable<Result<Applied, Superseded>>, within DISK_TIME;
+        /// Waits for changes of the caller's runs.
+        Watch(Watch) -> Refusable<Result<Changes<Delivery>, Superseded>>, within DISK_TIME;
+        StartTimes(StartTimes) -> Refusable<()>;
+        /// Asks for the key of a paid output.
+        Key(KeyRequest) -> Refusable<Hash>, within DISK_TIME;
+        /// Asks a validator to check the evidence and to confirm that a receipt is false.
+        Attest(AttestRequest) -> Refusable<Attestation>, within CHECK_TIMEOUT;
+        /// Reads what a native run has written to a stream so far. The answer is empty if there is
+        /// nothing new.
+        Log(LogRequest) -> Refusable<Vec<u8>>, within LOG_TIME;
+        /// Reads the ends of both streams of a native run that has no result, if the host has them.
+        LogTails(LogTailsRequest) -> Refusable<Option<LogTails>>, within LOG_TIME;
+        /// Takes a place in the host's queue, and waits for its turn.
+        Reserve(Reservation) -> Refusable<ReservationState>,
+            within Duration::from_millis(LONG_POLL_MS).saturating_add(DISK_TIME);
+        /// Gives up a reservation, unless a run has taken it over.
+        Unreserve(UnreserveRequest) -> Refusable<()>, within DISK_TIME;
+        /// Asks a member what each person holds there, for fair shares across the pool.
+        Holdings(HoldingsRequest) -> Refusable<Vec<Holding>>, within DISK_TIME;
+        /// Asks a member of a private mesh for its resources and its jobs by person.
+        Usage(UsageRequest) -> Refusable<UsageReport>, within STATUS_TIME;
+        /// Asks which context switches the caller's agents have missed.
+        Contexts(ContextsRequest) -> Refusable<ContextNews>;
+        /// Asks the sender of a context for permission to fetch it. It gives none if it has
+        /// cancelled the switch.
+        ContextTicket(ContextTicketRequest) -> Refusable<Option<Ticket>>, within DISK_TIME;
+        /// Asks for the context of each agent that the caller may use.
+        ContextList(ContextListRequest) -> Refusable<Vec<(AgentId, AgentName, Option<Hash>)>>;
+        /// Asks for a host's data sets, and for each path whether its jobs find it.
+        Data(DataRequest) -> Refusable<(Vec<DirName>, Vec<bool>)>;
+        /// Asks for the latest checkpoint of a native run.
+        Checkpoint(CheckpointRequest) -> Refusable<CheckpointOffer>, within DISK_TIME;
+        /// Lists or reads the files of a native run. The answer is `None` unless its program is
+        /// running.
+        Files(FilesRequest) -> Refusable<Option<FileAnswer>>, within DISK_TIME;
+        /// Asks a requester where the ranks of a task run. Only the host of one of them gets an
+        /// answer.
+        Ranks(RanksRequest) -> Refusable<Vec<RankRun>>, within DISK_TIME;
+        /// Asks what each of these native runs has used so far.
+        RunUsage(RunUsageRequest) -> Refusable<Vec<Option<RunUsage>>>, within STATUS_TIME;
+    }
 }
 
 /// The program and the shared mounts of the parts that an offer is for.

@@ -326,11 +326,11 @@ fn messages() -> Vec<Input> {
         certificate: certified.certificate.clone(),
         block: Some(certified.block.clone()),
     };
-    let blocks = ledger::SyncAnswer::Blocks(vec![(
+    let blocks = Ok::<_, ledger::Pruned>(vec![(
         certified.block.clone(),
         certified.certificate.clone(),
     )]);
-    let ask = ledger::SyncRequest::Blocks {
+    let ask = ledger::SyncRequest::GetBlocks {
         from: Height(1),
         to: Height(2),
     };

@@ -1,4 +1,4 @@
-//! Fuzz target for lane framing. It also defines two size limits for the message decoders, which
+//! Fuzz target for lane framing. It also defines stubs of lanes for the message decoders, which
 //! are included with `#[path]`.
 
 #[allow(dead_code, unreachable_pub)]
@@ -9,16 +9,22 @@ use bytes::Bytes;
 use frame::{Decoder, Encoder, Frame, FrameError, Kind};
 
 /// The body size limit of the task lane.
-pub const TASK: Bound = Bound(1 << 20);
+pub const TASK: Lane = Lane(1 << 20);
 /// The body size limit of the model lane.
-pub const MODEL: Bound = Bound((2 << 20) + 1_024);
+pub const MODEL: Lane = Lane((2 << 20) + 1_024);
 /// The body size limit of the sync lane, which carries blocks and snapshots.
-pub const SYNC: Bound = Bound(5 << 20);
+pub const SYNC: Lane = Lane(5 << 20);
+
+// The other lanes carry no larger messages.
+pub use self::{
+    SYNC as ADMISSION, SYNC as BLOB, SYNC as CHECKPOINT, SYNC as CONFLICT, SYNC as CONTROL,
+    SYNC as DIAL_BACK, SYNC as HEAL, SYNC as TX,
+};
 
 /// Stub for a lane. It provides only the size limit.
-pub struct Bound(usize);
+pub struct Lane(usize);
 
-impl Bound {
+impl Lane {
     /// Returns the maximum body size, like the real lane.
     pub const fn max_body_bytes(&self) -> usize {
         self.0

@@ -30,6 +30,8 @@ pub mod operations;
 pub mod orders;
 pub mod plans;
 pub mod raft;
+#[path = "../../../node/runtime/src/request/table.rs"]
+pub mod request;
 pub mod samples;
 pub mod sign_log;
 pub mod snapshot;
@@ -47,6 +49,8 @@ pub use wire::tasks::SandboxError;
 
 // The dial-back lane's source file imports this function, which would need libp2p.
 extern crate self as mesh30k_p2p;
+/// Stub. The fuzz targets send no requests.
+pub const DIAL_BACK_TIMEOUT: std::time::Duration = std::time::Duration::ZERO;
 /// Stub with the same parameters.
 pub const fn tcp_address(ip: std::net::IpAddr, port: u16) -> std::net::SocketAddr {
     std::net::SocketAddr::new(ip, port)

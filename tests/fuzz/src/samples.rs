@@ -15,6 +15,8 @@ use mesh30k_ledger::parameters::Parameter;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
+use crate::request::{Request, Table, Visitor};
+
 const PARAMETER_COUNT: [u8; 4] = (Parameter::ALL.len() as u32).to_le_bytes();
 /// Borsh reports an unknown variant of these standard enums with its own messages.
 const STANDARD_ENUM_ERRORS: [&str; 3] = ["Invalid Result", "Invalid IpAddr", "Invalid SocketAddr"];
@@ -66,6 +68,13 @@ impl Message {
         }
     }
 
+    /// Describes the requests of a lane, and the answer to each.
+    pub fn table<T: Table + BorshDeserialize + Debug>(name: &'static str) -> Vec<Self> {
+        let mut messages = vec![Self::borsh::<T>(name)];
+        T::visit(&mut messages);
+        messages
+    }
+
     /// Describes a type that is encoded with postcard.
     pub fn postcard<T: DeserializeOwned + Serialize>(name: &'static str) -> Self {
         Self {
@@ -74,6 +83,12 @@ impl Message {
             complete: complete_postcard::<T>,
             tag_limit: POSTCARD_TAG_LIMIT,
         }
+    }
+}
+
+impl Visitor for Vec<Message> {
+    fn request<T: Table, R: Request<T>>(&mut self) {
+        self.push(Message::borsh::<R::Answer>(R::NAME));
     }
 }
 

@@ -88,7 +88,7 @@ fn lines_of_variants(messages: &[Message]) -> Vec<String> {
 fn is_understood(messages: &[Message], line: &str) -> bool {
     let mut words = line.split(' ');
     let name = words.next().unwrap();
-    let bytes = hex::decode(words.next().unwrap()).unwrap();
+    let bytes = hex::decode(words.next().unwrap_or_default()).unwrap();
     let read = messages
         .iter()
         .find(|message| message.name == name)

@@ -87,6 +87,29 @@ const MECHANISMS: &[Mechanism] = &[
         exemptions: &[],
     },
     Mechanism {
+        name: "mesh30k_runtime::request::call",
+        home: "node/runtime/src/request/",
+        signs: &[(
+            ".request(…, lane",
+            "control.request(peer, lanes::SYNC, body, TIMEOUT)",
+        )],
+        exemptions: &[
+            ("p2p/src/control.rs", "carries the encoded requests"),
+            (
+                "node/runtime/src/raft/transport.rs",
+                "sends opaque Raft frames",
+            ),
+            (
+                "node/membership/src/probe.rs",
+                "reads the time in an answer's envelope",
+            ),
+            (
+                "testnet/bench/src/scale/",
+                "passes requests on without decoding them",
+            ),
+        ],
+    },
+    Mechanism {
         name: "mesh30k_backoff",
         home: "p2p/backoff/",
         signs: &[

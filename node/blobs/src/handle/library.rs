@@ -15,7 +15,7 @@ use crate::error::BlobError;
 use crate::replication::{ASKED_MAX, Pin, PinSettings};
 use crate::store::{ForeignUsage, Lease, Store, quota_bytes};
 use crate::ticket::ANY_NODE;
-use crate::wire::{Request, Response};
+use crate::wire::{Find, Found};
 
 /// Minimum length of an abbreviated hash, in hexadecimal digits.
 const PREFIX_DIGITS_MIN: usize = 4;
@@ -463,18 +463,17 @@ impl Blobs {
         search: Search,
         mut error: BlobError,
     ) -> Result<Vec<Lease>, BlobError> {
-        let request = Request::Find(hash);
         let mut answers = stream::iter(nodes)
-            .map(|node| self.transfer.ask(node, &request))
+            .map(|node| self.transfer.ask(node, Find { hash }))
             .buffer_unordered(ASKED_MAX);
         while let Some(answer) = answers.next().await {
             match (answer, search.from) {
                 (
-                    Ok(Response::Found {
+                    Ok(Some(Found {
                         ticket,
                         blob,
                         holders,
-                    }),
+                    })),
                     _,
                 ) if blob.hash == hash
                     && (ticket.grantee == ANY_NODE || !search.is_public_only)

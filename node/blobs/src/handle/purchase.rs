@@ -14,7 +14,7 @@ use tokio::time::Instant;
 use super::{BlobInfo, Blobs};
 use crate::blocking::on_pool;
 use crate::error::BlobError;
-use crate::wire::{Request, Response};
+use crate::wire::{Purchase, SaleStatus};
 
 /// Interval between requests to a seller whose ledger does not have the purchase yet.
 const PAYMENT_POLL: Duration = Duration::from_millis(250);
@@ -55,7 +55,7 @@ impl Blobs {
     /// Fails if the seller is unreachable, lacks a part of the blob or does not sell it, or if it
     /// exceeds this node's quota.
     pub async fn check_sale(&self, sale: Sale) -> Result<u64, BlobError> {
-        let Response::ForSale {
+        let SaleStatus::ForSale {
             total_bytes,
             quota_bytes,
         } = self.ask_seller(sale, None).await?
@@ -88,16 +88,13 @@ impl Blobs {
         let deadline = Instant::now() + self.transfer.stall_timeout;
         let (ticket, holders) = loop {
             match self.ask_seller(sale, Some(buyer)).await? {
-                Response::Found {
-                    ticket, holders, ..
-                } => break (ticket, holders),
-                Response::ForSale { .. } if Instant::now() < deadline => {
+                SaleStatus::Bought { ticket, holders } => break (ticket, holders),
+                SaleStatus::ForSale { .. } if Instant::now() < deadline => {
                     tokio::time::sleep(PAYMENT_POLL).await
                 }
-                Response::ForSale { .. } => {
+                SaleStatus::ForSale { .. } => {
                     return Err(sale.failure("its ledger has no purchase for this node yet"));
                 }
-                _ => return Err(sale.refusal()),
             }
         };
         self.check_ticket(&ticket, &sale.blob)?;
@@ -112,19 +109,30 @@ impl Blobs {
         &self,
         sale: Sale,
         buyer: Option<AccountId>,
-    ) -> Result<Response, BlobError> {
-        let request = Request::Purchase {
-            listing: sale.listing,
-            blob: sale.blob,
-            buyer,
-        };
-        if sale.seller == self.store.me {
+    ) -> Result<SaleStatus, BlobError> {
+        let Sale {
+            listing,
+            blob,
+            seller,
+            ..
+        } = sale;
+        let status = if seller == self.store.me {
             let server = Arc::clone(&self.server);
-            return on_pool(move || Ok(server.answer(sale.seller, request))).await;
-        }
-        self.transfer
-            .ask(sale.seller, &request)
-            .await
-            .map_err(|error| sale.failure(&error.to_string()))
+            on_pool(move || Ok(server.deliver(seller, &listing, blob, buyer))).await?
+        } else {
+            let answer = self
+                .transfer
+                .ask(
+                    seller,
+                    Purchase {
+                        listing,
+                        blob,
+                        buyer,
+                    },
+                )
+                .await;
+            answer.map_err(|error| sale.failure(&error.to_string()))?
+        };
+        status.ok_or_else(|| sale.refusal())
     }
 }

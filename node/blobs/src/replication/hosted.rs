@@ -17,7 +17,7 @@ use crate::error::BlobError;
 use crate::store::Lease;
 use crate::ticket::Ticket;
 use crate::transfer::Transfer;
-use crate::wire::{ReplicaOrder, Response};
+use crate::wire::{ReplicaOrder, ReplicaStatus};
 
 /// A replica whose owner has not asked about it for this long becomes evictable.
 pub(super) const REPLICA_LIFETIME: Duration = Duration::from_secs(30 * 86_400);
@@ -40,7 +40,7 @@ struct Entry {
     leases: Vec<Lease>,
     /// The answer to the owner: the result of the last refresh, or `Fetching` before the first one
     /// has ended.
-    status: Response,
+    status: ReplicaStatus,
     /// The monotonic time at which the next refresh may start.
     next_refresh_ms: u64,
     /// Cancels the running refresh when the entry is removed.
@@ -52,7 +52,7 @@ impl Entry {
         Self {
             replica,
             leases,
-            status: Response::Fetching,
+            status: ReplicaStatus::Fetching,
             next_refresh_ms: 0,
             refresh: None,
         }
@@ -122,7 +122,10 @@ impl HostedReplicas {
 
     /// Accepts or renews a replica for the owner of the order's ticket, and returns its status.
     /// Blocks.
-    pub(crate) fn replicate(self: &Arc<Self>, order: ReplicaOrder) -> Result<Response, BlobError> {
+    pub(crate) fn replicate(
+        self: &Arc<Self>,
+        order: ReplicaOrder,
+    ) -> Result<ReplicaStatus, BlobError> {
         let ReplicaOrder {
             ticket,
             blob,
@@ -135,7 +138,7 @@ impl HostedReplicas {
         let mut table = self.table.lock();
         if !table.contains_key(&key) {
             // An owner that never supplied its blob must not keep the space.
-            table.retain(|_, entry| entry.status != Response::Denied);
+            table.retain(|_, entry| entry.status != ReplicaStatus::Denied);
             let used_bytes: u64 = table.values().map(|entry| entry.replica.quota_bytes).sum();
             if table.len() >= REPLICAS_MAX
                 || !(1..=self.limit_bytes - used_bytes).contains(&quota_bytes)
@@ -150,7 +153,7 @@ impl HostedReplicas {
                     replicas_max = REPLICAS_MAX,
                     "refused a replica that does not fit"
                 );
-                return Ok(Response::Denied);
+                return Ok(ReplicaStatus::Denied);
             }
         }
         let new = Replica {
@@ -170,7 +173,7 @@ impl HostedReplicas {
         if is_changed {
             entry.replica.expires_ms = expires_ms;
         }
-        if status == Response::Denied {
+        if status == ReplicaStatus::Denied {
             table.remove(&key);
         } else if now_ms >= entry.next_refresh_ms {
             let cancel = self.stop.child_token();
@@ -180,7 +183,7 @@ impl HostedReplicas {
             supervise::spawn("blob-replica", cancel.run_until_cancelled_owned(refresh));
         }
         drop(table);
-        if is_changed || status == Response::Denied {
+        if is_changed || status == ReplicaStatus::Denied {
             self.save()?;
         }
         Ok(status)
@@ -221,7 +224,7 @@ impl HostedReplicas {
             .table
             .lock()
             .get(&key)
-            .is_some_and(|entry| entry.status == Response::Fetching);
+            .is_some_and(|entry| entry.status == ReplicaStatus::Fetching);
         if is_new && let Ok(leases) = result {
             let store = Arc::clone(&self.transfer.store);
             result = on_pool(move || store.sync(&leases).map(|()| leases)).await;
@@ -233,12 +236,12 @@ impl HostedReplicas {
         entry.next_refresh_ms = clock::monotonic().0 + self.refresh_interval.as_millis() as u64 / 2;
         match result {
             Ok(leases) => {
-                entry.status = Response::Stored;
+                entry.status = ReplicaStatus::Stored;
                 entry.leases = leases;
             }
             Err(error) => {
                 tracing::info!(owner = %ticket.owner, %error, "cannot store a replica");
-                entry.status = Response::Denied;
+                entry.status = ReplicaStatus::Denied;
             }
         }
     }

@@ -17,7 +17,7 @@ use parking_lot::Mutex;
 use super::announcements::Announcements;
 use super::provider_table::{PROVIDERS_MAX, ProviderTable};
 use crate::transfer::Transfer;
-use crate::wire::{Request, Response};
+use crate::wire::{Announce, GetProviders};
 
 /// Maximum number of nodes asked for a blob without a provider record. A mesh of this size needs no
 /// records.
@@ -73,10 +73,7 @@ impl Providers {
             let is_stored = if keeper == me {
                 self.insert(roster, me, hash, me)
             } else {
-                matches!(
-                    transfer.ask(keeper, &Request::Announce(hash)).await,
-                    Ok(Response::Stored)
-                )
+                matches!(transfer.ask(keeper, Announce { hash }).await, Ok(Some(())))
             };
             self.announcements
                 .lock()
@@ -91,10 +88,16 @@ impl Providers {
     pub(crate) async fn find(&self, transfer: &Transfer, hash: &Hash) -> Vec<NodeId> {
         let mut found = BTreeSet::from_iter(self.get(hash));
         let mut keepers = keepers(&transfer.roster.load(), hash);
-        let request = Request::Providers(*hash);
+        let request = GetProviders { hash: *hash };
         keepers.retain(|node| *node != transfer.store.me);
-        for answer in join_all(keepers.into_iter().map(|node| transfer.ask(node, &request))).await {
-            if let Ok(Response::Holders(nodes)) = answer {
+        for answer in join_all(
+            keepers
+                .into_iter()
+                .map(|node| transfer.ask(node, request.clone())),
+        )
+        .await
+        {
+            if let Ok(Some(nodes)) = answer {
                 found.extend(nodes.into_iter().take(PROVIDERS_MAX));
             }
         }

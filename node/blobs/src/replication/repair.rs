@@ -20,7 +20,7 @@ use crate::error::BlobError;
 use crate::store::{BLOCK_BYTES, Lease, Verified};
 use crate::ticket::{ANY_NODE, Tickets};
 use crate::transfer::Transfer;
-use crate::wire::{Claim, ReplicaOrder, Request, Response};
+use crate::wire::{Claim, Data, Read, Release, ReplicaOrder, ReplicaStatus};
 
 /// Interval between checks of a host that is still fetching, and thus the delay until its replica
 /// is listed.
@@ -108,11 +108,10 @@ impl Repair {
         if !hosts.is_empty() {
             tracing::debug!(blob = %blob.hash.short(), ?hosts, "releasing replicas");
         }
-        let request = Request::Release(blob);
         join_all(
             hosts
                 .into_iter()
-                .map(|host| self.transfer.ask(host, &request)),
+                .map(|host| self.transfer.ask(host, Release { blob })),
         )
         .await;
     }
@@ -218,14 +217,10 @@ impl Repair {
             quota_bytes: pin.quota_bytes,
             public,
         };
-        match self
-            .transfer
-            .ask(host, &Request::Replicate(Box::new(order)))
-            .await
-        {
-            Ok(Response::Stored) if sample.size == 0 => return Check::Stored,
-            Ok(Response::Stored) => {}
-            Ok(Response::Fetching) => return Check::Fetching,
+        match self.transfer.ask(host, order).await {
+            Ok(Some(ReplicaStatus::Stored)) if sample.size == 0 => return Check::Stored,
+            Ok(Some(ReplicaStatus::Stored)) => {}
+            Ok(Some(ReplicaStatus::Fetching)) => return Check::Fetching,
             Ok(_) => {
                 tracing::debug!(blob = %hash.short(), node = %host, "a host declined a replica");
                 return Check::Declined;
@@ -243,16 +238,11 @@ impl Repair {
             tree,
             blob: sample,
         };
-        match self
-            .transfer
-            .ask(host, &Request::Read { claim, start, end })
-            .await
-        {
-            Ok(Response::Data { encoded, .. })
-                if Verified::decode(sample, start..end, &encoded).is_some() =>
-            {
-                Check::Stored
-            }
+        match self.transfer.ask(host, Read { claim, start, end }).await {
+            Ok(Some(Data {
+                encoded: Some(encoded),
+                ..
+            })) if Verified::decode(sample, start..end, &encoded).is_some() => Check::Stored,
             Ok(_) => {
                 log_failed_check(&hash, host, "it did not return the sampled block");
                 Check::Failed

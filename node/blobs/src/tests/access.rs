@@ -19,18 +19,10 @@ async fn reads_without_a_matching_ticket_look_like_reads_of_absent_blobs() {
     let control = &mesh.running[&2].0;
     let peer = mesh.running[&1].0.local_peer_id();
     let read = async |ticket: Ticket, tree, blob, start, end| {
-        let request = encode(&Request::Read {
-            claim: Claim { ticket, tree, blob },
-            start,
-            end,
-        });
-        borsh::from_slice::<Response>(
-            &control
-                .request(peer, lanes::BLOB, request.into(), TIMEOUT)
-                .await
-                .unwrap(),
-        )
-        .unwrap()
+        let claim = Claim { ticket, tree, blob };
+        call(control, peer, Read { claim, start, end })
+            .await
+            .unwrap()
     };
     let edited = |mut ticket: Ticket, edit: &dyn Fn(&mut Ticket)| {
         edit(&mut ticket);
@@ -42,7 +34,10 @@ async fn reads_without_a_matching_ticket_look_like_reads_of_absent_blobs() {
     ] {
         assert!(matches!(
             read(ticket, tree, blob, 0, 6).await,
-            Response::Data { .. }
+            Some(Data {
+                encoded: Some(_),
+                ..
+            })
         ));
     }
     let own_tree = reader.put_tree(&[b"secret".to_vec()]);
@@ -90,11 +85,7 @@ async fn reads_without_a_matching_ticket_look_like_reads_of_absent_blobs() {
         ),
     ];
     for (case, (ticket, tree, blob)) in denied.into_iter().enumerate() {
-        assert_eq!(
-            read(ticket, tree, blob, 0, 6).await,
-            Response::Denied,
-            "case {case}"
-        );
+        assert_eq!(read(ticket, tree, blob, 0, 6).await, None, "case {case}");
     }
     for (start, end) in [
         (0, 0),
@@ -106,7 +97,7 @@ async fn reads_without_a_matching_ticket_look_like_reads_of_absent_blobs() {
     ] {
         assert_eq!(
             read(owner.ticket(&reader, secret), None, secret, start, end).await,
-            Response::Denied
+            None
         );
     }
     let ticket = owner.ticket(&reader, secret);

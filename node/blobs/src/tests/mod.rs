@@ -13,6 +13,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
+use bytes::Bytes;
 use mesh30k_ledger::codec::encode;
 use mesh30k_ledger::features::topology::{NodeRecord, Service, TopologyChanges};
 use mesh30k_ledger::keys::SecretKey;
@@ -20,6 +21,7 @@ use mesh30k_ledger::signing::ChainContext;
 use mesh30k_ledger::types::{AccountId, ChainId, Hash, NodeId};
 use mesh30k_p2p::{Config, Control, Events, keypair_from_seed};
 use mesh30k_runtime::lanes;
+use mesh30k_runtime::request::{Request as _, call};
 use mesh30k_runtime::roster::{Roster, SharedRoster};
 use mesh30k_runtime::supervise::spawn;
 use mesh30k_runtime::telemetry::{BlobMetrics, Metrics};
@@ -27,7 +29,9 @@ use mesh30k_types::blob::{BlobRef, Tree, TreeEntry};
 use tempfile::TempDir;
 use tokio_util::sync::{CancellationToken, DropGuard};
 
-use crate::wire::{Request, Response};
+use crate::wire::{
+    BlobRequest, Data, Find, Purchase, Read, ReplicaOrder, ReplicaStatus, SaleStatus,
+};
 use crate::{BlobError, BlobParts, Blobs, Lease, PinSettings, Ticket};
 
 const MIB: usize = 1 << 20;
@@ -180,7 +184,7 @@ impl Mesh {
     async fn fake(
         &mut self,
         number: u8,
-        mut respond: impl FnMut(Request) -> Option<Response> + Send + 'static,
+        mut respond: impl FnMut(BlobRequest) -> Option<Bytes> + Send + 'static,
     ) {
         let mut inbox = self
             .connect(number, |_| {})
@@ -190,7 +194,7 @@ impl Mesh {
         spawn("fake", async move {
             while let Some(inbound) = inbox.recv().await {
                 match respond(borsh::from_slice(&inbound.body).unwrap()) {
-                    Some(response) => inbound.reply.unwrap().send(encode(&response).into()),
+                    Some(response) => inbound.reply.unwrap().send(response),
                     None => std::mem::forget(inbound.reply),
                 }
             }

@@ -56,21 +56,15 @@ async fn blob_goes_only_to_the_buyers_node_under_an_offered_listing() {
         ));
     }
     for (node, account) in [(&other, BUYER), (&buyer, record(2).account)] {
-        let request = Request::Purchase {
+        let request = Purchase {
             listing: LISTING,
             blob: sale.blob,
             buyer: Some(account),
         };
         let control = &mesh.running[&(node.id.0 as u8)].0;
         let peer = mesh.running[&1].0.local_peer_id();
-        let body = control
-            .request(peer, lanes::BLOB, encode(&request).into(), TIMEOUT)
-            .await
-            .unwrap();
-        assert!(matches!(
-            borsh::from_slice(&body).unwrap(),
-            Response::ForSale { .. }
-        ));
+        let status = call(control, peer, request).await.unwrap();
+        assert!(matches!(status, Some(SaleStatus::ForSale { .. })));
     }
     assert!(
         buyer

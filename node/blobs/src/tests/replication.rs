@@ -97,8 +97,8 @@ async fn host_that_only_claims_to_store_a_replica_is_not_counted() {
     let checks = Arc::new(tokio::sync::Semaphore::new(0));
     let counted = Arc::clone(&checks);
     mesh.fake(2, move |request| {
-        counted.add_permits(matches!(request, Request::Read { .. }).into());
-        Some(Response::Stored)
+        counted.add_permits(matches!(request, BlobRequest::Read { .. }).into());
+        Some(ReplicaOrder::answer(&Some(ReplicaStatus::Stored)))
     })
     .await;
     let blob = owner.put(b"rain");
@@ -143,25 +143,23 @@ async fn file_that_looks_like_a_directory_shares_only_itself() {
     replicas(&owner, bait, |nodes| nodes == [id(2)]).await;
     assert!(host.blobs.get(owner.id, &secret).is_none());
 
-    let purchase = Request::Purchase {
+    let purchase = Purchase {
         listing,
         blob: bait,
         buyer: Some(record(3).account),
     };
-    for (source, request) in [
-        (1, Request::Find(bait.hash)),
-        (2, Request::Find(bait.hash)),
-        (1, purchase),
-    ] {
-        let control = &mesh.running[&3].0;
-        let peer = mesh.running[&source].0.local_peer_id();
-        let body = control
-            .request(peer, lanes::BLOB, encode(&request).into(), TIMEOUT)
-            .await
-            .unwrap();
-        let Response::Found { ticket, .. } = borsh::from_slice(&body).unwrap() else {
-            panic!("no ticket")
-        };
+    let control = &mesh.running[&3].0;
+    let peers = [1, 2].map(|source| mesh.running[&source].0.local_peer_id());
+    let Ok(Some(SaleStatus::Bought { ticket, .. })) = call(control, peers[0], purchase).await
+    else {
+        panic!("no ticket")
+    };
+    let mut tickets = vec![ticket];
+    for peer in peers {
+        let found = call(control, peer, Find { hash: bait.hash }).await;
+        tickets.push(found.unwrap().unwrap().ticket);
+    }
+    for ticket in tickets {
         assert!(ticket.names(reader.id, &bait.hash) && !ticket.covers_files_of(&bait.hash));
     }
     let obtained = reader.blobs.obtain(&hash, Some(owner.id)).await.unwrap();

@@ -12,7 +12,7 @@ fn holder(
     mesh: &Mesh,
     bytes: &[u8],
     limit_bytes: u64,
-) -> impl FnMut(Request) -> Option<Response> + use<> {
+) -> impl FnMut(BlobRequest) -> Option<Bytes> + use<> {
     let capacity = Capacity {
         quota_bytes: 1 << 30,
         is_quota_soft: false,
@@ -22,11 +22,13 @@ fn holder(
     let store = Store::open(&dir, id(1), capacity, Metrics::new().unwrap().blobs).unwrap();
     let lease = store.put(id(1), bytes).unwrap();
     move |request| match request {
-        Request::Read { start, end, .. } if end <= limit_bytes => Some(Response::Data {
-            available: u64::MAX,
-            encoded: store.encode(&lease, &(start..end)).unwrap(),
-        }),
-        _ => Some(Response::Denied),
+        BlobRequest::Read { start, end, .. } if end <= limit_bytes => {
+            Some(Read::answer(&Some(Data {
+                available: u64::MAX,
+                encoded: Some(store.encode(&lease, &(start..end)).unwrap()),
+            })))
+        }
+        _ => Some(Read::answer(&None)),
     }
 }
 
@@ -92,15 +94,9 @@ async fn stalling_and_lying_holders_are_dropped() {
     let mut honest = holder(&mesh, &bytes, u64::MAX);
     mesh.fake(4, |_| None).await;
     mesh.fake(5, move |request| {
-        let Response::Data {
-            available,
-            mut encoded,
-        } = honest(request)?
-        else {
-            return None;
-        };
-        *encoded.last_mut()? ^= 1;
-        Some(Response::Data { available, encoded })
+        let mut data = Read::decode_answer(&honest(request)?).unwrap()?;
+        *data.encoded.as_mut()?.last_mut()? ^= 1;
+        Some(Read::answer(&Some(data)))
     })
     .await;
     let error = host

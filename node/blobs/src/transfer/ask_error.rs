@@ -1,6 +1,5 @@
 //! Errors of one request on the blob lane.
 
-use std::io;
 use std::time::Duration;
 
 use mesh30k_p2p::RequestError;
@@ -10,8 +9,7 @@ use mesh30k_p2p::RequestError;
 pub(crate) enum AskError {
     #[error("it is not registered")]
     Unregistered,
-    #[error("its response is malformed: {0}")]
-    Malformed(io::Error),
+
     #[error("no response within {after:?}")]
     Timeout { after: Duration },
     #[error("it is unreachable")]

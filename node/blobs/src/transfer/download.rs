@@ -11,6 +11,7 @@ use futures::stream::FuturesUnordered;
 use futures::{FutureExt as _, StreamExt as _};
 use mesh30k_ledger::types::NodeId;
 use mesh30k_runtime::clock;
+use mesh30k_runtime::request::CallOptions;
 
 use super::Transfer;
 use super::ask_error::AskError;
@@ -18,7 +19,7 @@ use super::in_flight::Grant;
 use super::plan::{Outcome, POLL_MS, Plan};
 use crate::error::BlobError;
 use crate::store::{Lease, Partial, Verified};
-use crate::wire::{Claim, READ_BYTES_MAX, Request, Response};
+use crate::wire::{Claim, Locate, READ_BYTES_MAX, Read};
 
 const LOCATE_RETRY: Duration = Duration::from_millis(100);
 
@@ -125,12 +126,18 @@ impl Download<'_> {
     /// Asks the owner for other holders. Retries until the stall timeout, or the owner would send a
     /// whole extra copy.
     async fn locate(self) -> Result<Vec<NodeId>, AskError> {
-        let request = Request::Locate(self.claim.clone());
+        let request = Locate {
+            claim: self.claim.clone(),
+        };
         let me = self.transfer.store.me;
         let deadline = tokio::time::Instant::now() + self.transfer.stall_timeout;
         loop {
-            match self.transfer.ask(self.claim.ticket.owner, &request).await {
-                Ok(Response::Holders(nodes)) => {
+            match self
+                .transfer
+                .ask(self.claim.ticket.owner, request.clone())
+                .await
+            {
+                Ok(Some(nodes)) => {
                     return Ok(nodes.into_iter().filter(|node| *node != me).collect());
                 }
                 Ok(_) => return Ok(Vec::new()),
@@ -147,7 +154,7 @@ impl Download<'_> {
         range: Range<u64>,
         mut grant: Grant,
     ) -> Result<Outcome, BlobError> {
-        let request = Request::Read {
+        let request = Read {
             claim: self.claim.clone(),
             start: range.start,
             end: range.end,
@@ -158,10 +165,14 @@ impl Download<'_> {
             .transfer
             .in_flight
             .assign(&mut grant, node, blob.size, bytes);
-        let (available, encoded) = match self.transfer.ask_on(lane, node, &request).await {
-            Ok(Response::Data { available, encoded }) => (available, encoded),
-            Ok(Response::Pending { available }) => return Ok(Outcome::Pending { available }),
-            Ok(_) => {
+        let options = CallOptions {
+            lane: Some(lane),
+            service_time: Some(self.transfer.stall_timeout),
+            framing: None,
+        };
+        let (available, encoded) = match self.transfer.ask_with(node, request, options).await {
+            Ok(Some(data)) => (data.available, data.encoded),
+            Ok(None) => {
                 return Ok(Outcome::Rejected(
                     "it does not have the blob, or does not accept the ticket",
                 ));
@@ -170,6 +181,10 @@ impl Download<'_> {
                 return Ok(Outcome::Silent(reason.to_string()));
             }
             Err(reason) => return Ok(Outcome::Failed(reason.to_string())),
+        };
+
+        let Some(encoded) = encoded else {
+            return Ok(Outcome::Pending { available });
         };
 
         let partial = self.partial.cloned();

@@ -13,12 +13,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::{StreamExt as _, TryStreamExt as _, stream};
-use mesh30k_ledger::codec::encode;
 use mesh30k_ledger::types::NodeId;
-use mesh30k_p2p::{Control, Lane};
+use mesh30k_p2p::Control;
 use mesh30k_runtime::budget::KeyedBudget;
+use mesh30k_runtime::clock;
+use mesh30k_runtime::request::{CallOptions, Request, call_with};
 use mesh30k_runtime::roster::SharedRoster;
-use mesh30k_runtime::{clock, lanes};
 use mesh30k_types::blob::BlobRef;
 use tokio::sync::Semaphore;
 
@@ -30,7 +30,7 @@ use crate::blocking::on_pool;
 use crate::error::BlobError;
 use crate::store::{BLOCK_BYTES, Lease, LeasedTree, Store, distinct_files, quota_bytes};
 use crate::ticket::Ticket;
-use crate::wire::{Claim, Request, Response};
+use crate::wire::{BlobRequest, Claim};
 
 /// Maximum number of threads that write downloads.
 const WRITERS_MAX: usize = 4;
@@ -70,26 +70,26 @@ impl Transfer {
     }
 
     /// Sends one request on the main connection.
-    pub(crate) async fn ask(&self, node: NodeId, request: &Request) -> Result<Response, AskError> {
-        self.ask_on(lanes::BLOB, node, request).await
+    pub(crate) async fn ask<R: Request<BlobRequest>>(
+        &self,
+        node: NodeId,
+        request: R,
+    ) -> Result<R::Answer, AskError> {
+        self.ask_with(node, request, CallOptions::default()).await
     }
 
-    async fn ask_on(
+    async fn ask_with<R: Request<BlobRequest>>(
         &self,
-        lane: Lane,
         node: NodeId,
-        request: &Request,
-    ) -> Result<Response, AskError> {
+        request: R,
+        options: CallOptions<'_>,
+    ) -> Result<R::Answer, AskError> {
         let peer = self
             .roster
             .load()
             .peer_of(node)
             .ok_or(AskError::Unregistered)?;
-        let body = self
-            .control
-            .request(peer, lane, encode(request).into(), self.stall_timeout)
-            .await?;
-        borsh::from_slice(&body).map_err(AskError::Malformed)
+        Ok(call_with(&self.control, peer, request, options).await?)
     }
 
     /// Returns a lease on a blob, and downloads it first if necessary. `tree` is as in [`Claim`],

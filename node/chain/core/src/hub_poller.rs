@@ -12,7 +12,7 @@ use mesh30k_ledger::types::{Height, NodeId, TimeMs};
 /// Time for which a hub holds a poll if it has no block, in ms. An idle chain produces a block
 /// every 5 s.
 pub const LONG_POLL_MS: u64 = 6_000;
-/// Timeout of a poll, in ms. Also the age of the last block at which probing starts.
+/// Age of the last block at which a poll is overdue and probing starts, in ms.
 pub const POLL_TIMEOUT_MS: u64 = 8_000;
 /// Age at which a block must have reached every honest hub, in ms.
 const LATE_BLOCK_MS: u64 = 2_000;

@@ -2,23 +2,20 @@
 
 use std::time::Duration;
 
-use bytes::Bytes;
 use mesh30k_chain_core::{Branch, BranchPoint, BranchStatus, PeerBranch};
 use mesh30k_ledger::authority::Authority;
-use mesh30k_ledger::codec::{decode, encode};
+use mesh30k_ledger::codec::encode;
 use mesh30k_ledger::query;
 use mesh30k_ledger::state::StateError;
 use mesh30k_ledger::types::{Epoch, Round};
 use mesh30k_p2p::{Control, PeerId};
-use mesh30k_runtime::lanes;
+use mesh30k_runtime::request::call;
 
 use super::service::RecoverError;
 use crate::handle::LedgerHandle;
 use crate::validator_set_proof;
-use crate::wire::{SyncAnswer, SyncRequest};
+use crate::wire::GetBranch;
 
-const STATUS_TIMEOUT: Duration = Duration::from_secs(3);
-const STATUS_BYTES_MAX: usize = 4 << 10;
 /// Timeout for all validator-set proofs of one peer.
 pub(super) const PROOF_TIMEOUT: Duration = Duration::from_secs(15);
 /// Maximum number of recoveries that one peer can make this node hold.
@@ -31,15 +28,7 @@ const EPOCHS_BACK: [u32; 4] = [0, 4, 64, u32::MAX];
 
 /// Returns what `peer` says about its chain, or `None` if it does not answer.
 pub(super) async fn ask_status(control: &Control, peer: PeerId) -> Option<BranchStatus> {
-    let request = Bytes::from(encode(&SyncRequest::Branch));
-    let answer = control
-        .request(peer, lanes::SYNC, request, STATUS_TIMEOUT)
-        .await
-        .ok()?;
-    match decode(&answer, STATUS_BYTES_MAX) {
-        Ok(SyncAnswer::Branch(status)) => Some(status),
-        _ => None,
-    }
+    call(control, peer, GetBranch).await.ok()
 }
 
 /// Returns the branch that `status` names, or `None` if `peer` does not prove it.

@@ -14,6 +14,7 @@ use mesh30k_ledger::keys::{PublicKey, SecretKey};
 use mesh30k_ledger::query;
 use mesh30k_ledger::state::{StateError, StateRead};
 use mesh30k_ledger::types::{Height, NodeId, TimeMs};
+use mesh30k_runtime::request::call;
 use mesh30k_runtime::{clock, shared_tick};
 use tokio::sync::{mpsc, oneshot};
 
@@ -22,10 +23,10 @@ use super::fork_watch::{self, ForkWatch};
 use super::plan::{RecoveryPlan, Refusal, StalledMesh};
 use super::restart_watch::RestartWatch;
 use crate::branch_store::UnseenMember;
-use crate::chain_gap::ask_tip;
 use crate::fencing;
 use crate::handle::LedgerHandle;
 use crate::peers::Peers;
+use crate::wire::GetTip;
 
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// The chain counts as stalled after this long without a block. Equals two idle block intervals.
@@ -279,8 +280,10 @@ async fn survey(
     let tips = join_all(others.into_iter().map(|(node, peer)| async move {
         // A member that is connected but does not answer is not lost, even if its version is
         // incompatible.
-        let tip = ask_tip(control, peer)
+        let tip = call(control, peer, GetTip)
             .await
+            .ok()
+            .map(|(height, _)| height)
             .or_else(|| control.peer(&peer).map(|_| Height(0)));
         tip.map(|tip| (node, tip))
     }));

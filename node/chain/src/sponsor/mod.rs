@@ -14,8 +14,6 @@ pub use rate_limit::DIFFICULTY_FACTOR_MAX;
 
 use std::sync::Arc;
 
-use bytes::Bytes;
-use mesh30k_ledger::codec::encode;
 use mesh30k_ledger::execute::check;
 use mesh30k_ledger::key_policy::KeyPolicy;
 use mesh30k_ledger::keys::SecretKey;
@@ -26,6 +24,7 @@ use mesh30k_ledger::state::{StateError, StateRead};
 use mesh30k_ledger::transaction::{SignedTransaction, Transaction};
 use mesh30k_ledger::types::TimeMs;
 use mesh30k_p2p::{AddressPrefix, Multiaddr, PeerId, PeerInfo, Permit, Reply, dial_back};
+use mesh30k_runtime::request::Request as _;
 use mesh30k_runtime::{clock, roster, supervise};
 use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::mpsc;
@@ -69,7 +68,10 @@ impl SponsorQueue {
             pass,
         }) {
             let busy = SponsorAnswer::Refused(SponsorError::QueueFull.to_string());
-            refused.into_inner().reply.send(Bytes::from(encode(&busy)));
+            refused
+                .into_inner()
+                .reply
+                .send(SponsorRequest::answer(&busy));
         }
     }
 }
@@ -132,7 +134,7 @@ impl SponsorService {
                         SponsorAnswer::Refused(_) => "refused",
                     });
                 drop(pass);
-                reply.send(Bytes::from(encode(&answer)));
+                reply.send(SponsorRequest::answer(&answer));
             });
         }
     }

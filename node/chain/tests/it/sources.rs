@@ -5,12 +5,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use mesh30k_chain::{SyncAnswer, SyncRequest};
+use mesh30k_chain::{GetChunk, GetManifest, ManifestPart, SyncRequest};
 use mesh30k_consensus::finality::snapshot::{ChunkInfo, Manifest, Pair};
 use mesh30k_ledger::codec::{decode, encode};
 use mesh30k_ledger::types::{Hash, Height, Uftns};
 use mesh30k_p2p::{ConnectionPlan, Control, PeerId};
 use mesh30k_runtime::lanes;
+use mesh30k_runtime::request::{Request as _, call};
 use mesh30k_runtime::supervise::spawn;
 use tokio::sync::Notify;
 
@@ -51,33 +52,39 @@ async fn pretend(control: Control, validator: PeerId, conduct: PeerBehaviour) {
     let mut inbox = control.accept(lanes::SYNC).unwrap();
     while let Some(inbound) = inbox.recv().await {
         let request = decode(&inbound.body, BYTES_MAX);
-        let is_chunk = matches!(request, Ok(SyncRequest::Chunk { .. }));
+        let is_chunk = matches!(request, Ok(SyncRequest::GetChunk { .. }));
         let answer = control
             .request(validator, lanes::SYNC, inbound.body, ANSWER)
             .await
             .unwrap();
         let reply = inbound.reply.unwrap();
         match &conduct {
-            PeerBehaviour::Invents { list, .. } if matches!(request, Ok(SyncRequest::Manifest)) => {
-                reply.send(Bytes::from(encode(&SyncAnswer::Manifest(list.clone()))));
+            PeerBehaviour::Invents { list, .. }
+                if matches!(request, Ok(SyncRequest::GetManifest)) =>
+            {
+                let real: Option<ManifestPart> = decode(&answer, BYTES_MAX).unwrap();
+                let bytes = list.clone();
+                reply.send(GetManifest::answer(
+                    &real.map(|real| ManifestPart { bytes, ..real }),
+                ));
             }
             PeerBehaviour::Invents {
                 last: (last, bytes),
                 asked,
                 may,
                 ..
-            } if matches!(request, Ok(SyncRequest::Chunk { index, .. }) if index == *last) => {
+            } if matches!(request, Ok(SyncRequest::GetChunk { index, .. }) if index == *last) => {
                 asked.notify_one();
                 may.notified().await;
-                reply.send(Bytes::from(encode(&SyncAnswer::Chunk(bytes.clone()))));
+                reply.send(GetChunk::answer(&Some(bytes.clone())));
             }
-            PeerBehaviour::InParts(height) => match decode(&answer, BYTES_MAX).unwrap() {
-                SyncAnswer::Manifest(rest) if rest.len() > PART_BYTES => {
-                    let part = SyncAnswer::ManifestPart {
+            PeerBehaviour::InParts(height) => match decode(&answer, BYTES_MAX) {
+                Ok(Some(ManifestPart { bytes: rest, .. })) if rest.len() > PART_BYTES => {
+                    reply.send(GetManifest::answer(&Some(ManifestPart {
                         height: *height,
                         bytes: rest[..PART_BYTES].to_vec(),
-                    };
-                    reply.send(Bytes::from(encode(&part)));
+                        is_last: false,
+                    })));
                 }
                 _ => reply.send(answer),
             },
@@ -105,30 +112,14 @@ async fn last_chunk_of(
     manifest: &Manifest,
 ) -> (u32, Vec<Pair>) {
     let index = u32::try_from(manifest.chunks.len() - 1).unwrap();
-    let body = Bytes::from(encode(&SyncRequest::Chunk {
-        height: manifest.height(),
-        index,
-    }));
-    let answer = control
-        .request(validator, lanes::SYNC, body, ANSWER)
-        .await
-        .unwrap();
-    match decode(&answer, BYTES_MAX).unwrap() {
-        SyncAnswer::Chunk(bytes) => (index, decode(&bytes, BYTES_MAX).unwrap()),
-        other => panic!("no chunk but {other:?}"),
-    }
+    let height = manifest.height();
+    let chunk = call(control, validator, GetChunk { height, index }).await;
+    (index, decode(&chunk.unwrap().unwrap(), BYTES_MAX).unwrap())
 }
 
 async fn manifest_of(control: &Control, validator: PeerId) -> Manifest {
-    let body = Bytes::from(encode(&SyncRequest::Manifest));
-    let answer = control
-        .request(validator, lanes::SYNC, body, ANSWER)
-        .await
-        .unwrap();
-    match decode(&answer, BYTES_MAX).unwrap() {
-        SyncAnswer::Manifest(bytes) => Manifest::decode(&bytes).unwrap(),
-        other => panic!("no manifest but {other:?}"),
-    }
+    let part = call(control, validator, GetManifest).await.unwrap();
+    Manifest::decode(&part.unwrap().bytes).unwrap()
 }
 
 fn chunks(mesh: &Mesh, outcome: &str) -> usize {

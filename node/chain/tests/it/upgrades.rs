@@ -1,14 +1,14 @@
 //! Protocol upgrades on a running chain.
 
 use bytes::Bytes;
-use mesh30k_chain::{LedgerHandle, SyncAnswer, SyncRequest};
-use mesh30k_ledger::codec::{decode, encode};
+use mesh30k_chain::{GetBlocks, LedgerHandle};
 use mesh30k_ledger::features::upgrades::NEWEST_VERSION;
 use mesh30k_ledger::operation::{Operation, SignalVersion};
 use mesh30k_ledger::query;
 use mesh30k_ledger::types::Height;
 use mesh30k_p2p::{Control, MAX_STRIKES, PeerId, RequestError};
 use mesh30k_runtime::lanes;
+use mesh30k_runtime::request::call;
 
 use super::FINAL;
 use super::fixture::{Mesh, bare_peer};
@@ -32,21 +32,15 @@ async fn activation(ledger: &LedgerHandle) -> Height {
 
 /// Asks for all blocks from the height `from` on, and returns the heights in the answer.
 async fn served_heights(client: &Control, server: PeerId, from: Height) -> Vec<u64> {
-    let request = SyncRequest::Blocks {
+    let request = GetBlocks {
         from,
         to: Height(u64::MAX),
     };
-    let answer = client
-        .request(server, lanes::SYNC, encode(&request).into(), FINAL)
-        .await
-        .unwrap();
-    match decode::<SyncAnswer>(&answer, answer.len()).unwrap() {
-        SyncAnswer::Blocks(blocks) => blocks
-            .iter()
-            .map(|(block, _)| block.header.height.0)
-            .collect(),
-        other => panic!("{other:?}"),
-    }
+    let blocks = call(client, server, request).await.unwrap().unwrap();
+    blocks
+        .iter()
+        .map(|(block, _)| block.header.height.0)
+        .collect()
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

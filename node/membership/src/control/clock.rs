@@ -23,13 +23,11 @@ use mesh30k_types::time::{LocalTimeUs, TimeUs, round_us};
 use tokio_util::sync::CancellationToken;
 
 use super::transport::MeshTransport;
-use super::{ControlAnswer, ControlRequest};
+use super::{ClockStamps, GetClock, GetMeshClock, MeshOffset};
 use crate::mesh_ledger::MeshLedger;
 
 /// Maximum interval between two reads of the validator set, in ms.
 const REFRESH_MS: u64 = 3_000;
-/// Timeout for one exchange.
-const EXCHANGE_TIMEOUT: Duration = Duration::from_secs(2);
 /// Number of hubs that an ordinary node may use as time sources. It replaces up to four that are
 /// down.
 const HUB_SOURCES_MAX: usize = HUBS_KEPT + 3;
@@ -167,19 +165,22 @@ impl MeshClock {
     }
 
     /// Answers an ordinary node's request, which arrived at the local time `received_us`.
-    pub(crate) fn answer(&self, received_us: i64) -> ControlAnswer {
+    pub(crate) fn answer(&self, received_us: i64) -> Option<(ClockStamps, MeshOffset)> {
         let reading = self.reading();
         let answered_us = wall_us();
         if !reading.bound_us.is_finite() {
-            return ControlAnswer::Refused("this node's clock is not synchronised yet".to_owned());
+            return None;
         }
-        ControlAnswer::MeshClock {
+        let stamps = ClockStamps {
             received: TimeUs(received_us),
             answered: TimeUs(answered_us),
+        };
+        let offset = MeshOffset {
             offset_us: reading.mesh_time(answered_us).since_us(TimeUs(answered_us)),
             skew_ppb: round_us(reading.skew_ppm * 1e3),
             bound_us: round_us(reading.bound_us),
-        }
+        };
+        Some((stamps, offset))
     }
 
     fn set(&self, median: MedianClock, wall_offset_us: i64) {
@@ -306,53 +307,28 @@ async fn exchange(
     anchor: NodeId,
     is_hub: bool,
 ) -> Option<(Exchange, HubCorrection)> {
-    let request = if is_hub {
-        ControlRequest::MeshClock
+    let sent = TimeUs(wall_us());
+    let (stamps, offset) = if is_hub {
+        post.ask(anchor, GetMeshClock).await.ok()??
     } else {
-        ControlRequest::Clock
+        (
+            post.ask(anchor, GetClock).await.ok()??,
+            MeshOffset::default(),
+        )
     };
-    let sent = wall_us();
-    let answer = post.ask(anchor, request, EXCHANGE_TIMEOUT).await;
-    let back = wall_us();
-    let (t2, t3, correction) = match answer {
-        Ok(ControlAnswer::Clock { received, answered }) if !is_hub => {
-            (received, answered, HubCorrection::default())
-        }
-        Ok(ControlAnswer::MeshClock {
-            received,
-            answered,
-            offset_us,
-            skew_ppb,
-            bound_us,
-        }) if is_hub => {
-            let offset_us = offset_us as f64;
-            let skew_ppm = skew_ppb as f64 / 1e3;
-            let bound_us = bound_us as f64;
-            (
-                received,
-                answered,
-                HubCorrection {
-                    offset_us,
-                    skew_ppm,
-                    bound_us,
-                },
-            )
-        }
-        Ok(_) => return None,
-        Err(error) => {
-            tracing::debug!(%error, %anchor, "clock exchange with time source failed");
-            return None;
-        }
+
+    let exchange = Exchange {
+        t1: sent,
+        t2: LocalTimeUs(stamps.received.0),
+        t3: LocalTimeUs(stamps.answered.0),
+        t4: TimeUs(wall_us()),
     };
-    Some((
-        Exchange {
-            t1: TimeUs(sent),
-            t2: LocalTimeUs(t2.0),
-            t3: LocalTimeUs(t3.0),
-            t4: TimeUs(back),
-        },
-        correction,
-    ))
+    let correction = HubCorrection {
+        offset_us: offset.offset_us as f64,
+        skew_ppm: offset.skew_ppb as f64 / 1e3,
+        bound_us: offset.bound_us as f64,
+    };
+    Some((exchange, correction))
 }
 
 #[cfg(test)]

@@ -9,8 +9,5 @@ mod wire;
 
 pub use clock::{ClockReading, MeshClock};
 pub use transport::{ControlRequestError, DecodeError, MeshTransport};
-pub(crate) use transport::{LocalInbox, MeshTransportParts, UNTIL_ANSWERED_US};
-pub use wire::{
-    ControlAnswer, ControlMessage, ControlNotice, ControlRequest, Coordinator, CoordinatorClaim,
-    SearchAnswer, SearchRequest, SectorGossip,
-};
+pub(crate) use transport::{LocalInbox, MeshTransportParts};
+pub use wire::*;

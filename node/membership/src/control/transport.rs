@@ -11,9 +11,12 @@ use mesh30k_ledger::codec::{CodecError, decode, encode};
 use mesh30k_ledger::keys::{PublicKey, SecretKey};
 use mesh30k_ledger::signing::{ChainContext, Domain};
 use mesh30k_ledger::types::NodeId;
-use mesh30k_p2p::{Control, Inbound, MAX_GOSSIP_BYTES, NotifyError, RequestError, Undecodable};
+use mesh30k_p2p::{
+    Control, Inbound, MAX_GOSSIP_BYTES, NotifyError, Reply, RequestError, Undecodable,
+};
 use mesh30k_runtime::inbound::cause;
 use mesh30k_runtime::lanes;
+use mesh30k_runtime::request::{CallOptions, Framing, Request, Table, call_with};
 use mesh30k_runtime::roster::SharedRoster;
 use mesh30k_runtime::telemetry::Metrics;
 use mesh30k_types::time::TimeUs;
@@ -22,7 +25,7 @@ use parking_lot::Mutex;
 use tokio::sync::mpsc;
 
 use super::clock::MeshClock;
-use super::{ControlAnswer, ControlMessage, ControlNotice, ControlRequest, SectorGossip};
+use super::{ControlMessage, ControlNotice, SectorGossip};
 use crate::event_log::EventLog;
 
 /// Capacity of the loopback queue, which holds this node's notices (one-way messages) to itself.
@@ -31,7 +34,7 @@ const LOCAL_INBOX: usize = 1_024;
 const NOTICE_TTL_US: i64 = 10_000_000;
 /// Time to live of requests and responses, which is unlimited. Only the stream timeout applies.
 /// Otherwise the clock requests of a node with a wrong clock would be rejected as expired.
-pub(crate) const UNTIL_ANSWERED_US: i64 = i64::MAX;
+const UNTIL_ANSWERED_US: i64 = i64::MAX;
 /// Time to live of a gossip message.
 const GOSSIP_TTL_US: i64 = 30_000_000;
 
@@ -41,24 +44,9 @@ pub enum ControlRequestError {
     /// The node is not registered in this node's ledger.
     #[error("node {node} is not registered in the local ledger")]
     Unknown { node: NodeId },
-    /// The request failed in the network layer.
-    #[error("request to node {node} failed")]
-    Network {
-        node: NodeId,
-        #[source]
-        source: RequestError,
-    },
-    /// The response was invalid.
-    #[error("node {node} sent an invalid response")]
-    Malformed {
-        node: NodeId,
-        /// The decoding error.
-        #[source]
-        source: DecodeError,
-    },
-    /// The node refused the request.
-    #[error("node {node} refused the request: {reason}")]
-    Refused { node: NodeId, reason: String },
+    /// The request failed or was refused.
+    #[error("request to node {node} failed: {cause}")]
+    Network { node: NodeId, cause: RequestError },
 }
 
 /// An error from decoding a message.
@@ -69,9 +57,6 @@ pub enum DecodeError {
     Wire(#[from] WireError),
     #[error("the message is malformed, or has a type that this version does not know")]
     Body(#[from] CodecError),
-    /// The message type is not valid in this context.
-    #[error("unexpected message type")]
-    Unexpected,
 }
 
 /// Receiver for loopback notices, read by the dispatcher.
@@ -196,6 +181,14 @@ impl MeshTransport {
                 .is_some_and(|peer| self.0.control.is_connected(&peer))
     }
 
+    /// Returns [`Control::round_trip_timeout`] for a node, or zero if it is not registered.
+    pub fn round_trip_timeout(&self, node: NodeId) -> Duration {
+        match self.0.roster.load().peer_of(node) {
+            Some(peer) => self.0.control.round_trip_timeout(&peer),
+            None => Duration::ZERO,
+        }
+    }
+
     /// Returns a hybrid logical clock timestamp for a local event.
     pub fn stamp(&self) -> Hlc {
         self.0.sealer.lock().stamp(self.now())
@@ -214,7 +207,7 @@ impl MeshTransport {
         let Some(peer) = self.0.roster.load().peer_of(target) else {
             return;
         };
-        let Some(bytes) = self.seal(&ControlMessage::Notice(notice), NOTICE_TTL_US) else {
+        let Some(bytes) = self.seal(encode(&ControlMessage::Notice(notice)), NOTICE_TTL_US) else {
             return;
         };
         match self.0.control.notify(peer, lanes::CONTROL, bytes) {
@@ -226,52 +219,41 @@ impl MeshTransport {
         }
     }
 
-    /// Sends a request to another node and waits for the response.
+    /// Sends a request to another node in an envelope, and waits for the response.
     ///
     /// # Errors
     /// Returns [`ControlRequestError`] if the node is unknown or unreachable, refuses the request
     /// or sends an invalid response.
-    pub async fn ask(
+    pub async fn ask<T: Table, R: Request<T>>(
         &self,
         node: NodeId,
-        question: ControlRequest,
-        timeout: Duration,
-    ) -> Result<ControlAnswer, ControlRequestError> {
+        request: R,
+    ) -> Result<R::Answer, ControlRequestError> {
         let peer = self
             .0
             .roster
             .load()
             .peer_of(node)
             .ok_or(ControlRequestError::Unknown { node })?;
-        let bytes = self
-            .seal(&ControlMessage::Request(question), UNTIL_ANSWERED_US)
-            .unwrap_or_default();
-        let answer = self
-            .0
-            .control
-            .request(peer, lanes::CONTROL, bytes, timeout)
-            .await;
-        let answer = answer.map_err(|source| ControlRequestError::Network { node, source })?;
-        match self
-            .open(&answer)
-            .map_err(|source| ControlRequestError::Malformed { node, source })?
-        {
-            ControlMessage::Answer(ControlAnswer::Refused(reason)) => {
-                Err(ControlRequestError::Refused { node, reason })
-            }
-            ControlMessage::Answer(answer) => Ok(answer),
-            ControlMessage::Notice(_) | ControlMessage::Request(_) => {
-                Err(ControlRequestError::Malformed {
-                    node,
-                    source: DecodeError::Unexpected,
-                })
-            }
+        let options = CallOptions {
+            framing: Some(self),
+            ..CallOptions::default()
+        };
+        call_with(&self.0.control, peer, request, options)
+            .await
+            .map_err(|cause| ControlRequestError::Network { node, cause })
+    }
+
+    /// Sends an encoded answer in an envelope.
+    pub fn reply(&self, reply: Reply, answer: impl Into<Vec<u8>>) {
+        match self.seal(answer.into(), UNTIL_ANSWERED_US) {
+            Some(bytes) => reply.send(bytes),
+            None => reply.refuse("the response is too large for one message"),
         }
     }
 
-    /// Encodes a message in an envelope. Returns `None` if it exceeds the size limit.
-    pub(crate) fn seal(&self, message: &impl BorshSerialize, ttl_us: i64) -> Option<Bytes> {
-        let body = encode(message);
+    /// Wraps a message in an envelope. Returns `None` if it exceeds the size limit.
+    fn seal(&self, body: Vec<u8>, ttl_us: i64) -> Option<Bytes> {
         if body.len() > MAX_BODY_BYTES {
             self.0.metrics.count_drops("control-too-large", 1);
             return None;
@@ -279,18 +261,7 @@ impl MeshTransport {
         self.envelope(body, ttl_us).encode().ok().map(Bytes::from)
     }
 
-    /// Encodes a request or response for a lane other than "control".
-    pub fn encode_exchange(&self, message: &impl BorshSerialize) -> Option<Bytes> {
-        self.seal(message, UNTIL_ANSWERED_US)
-    }
-
-    /// Decodes a message received on the "control" lane.
-    pub(crate) fn open(&self, bytes: &[u8]) -> Result<ControlMessage, DecodeError> {
-        self.decode_as(bytes)
-    }
-
-    /// Decodes a message of type `T` received on any lane.
-    pub fn decode_as<T: BorshDeserialize + BorshSerialize>(
+    fn decode_as<T: BorshDeserialize + BorshSerialize>(
         &self,
         bytes: &[u8],
     ) -> Result<T, DecodeError> {
@@ -298,7 +269,7 @@ impl MeshTransport {
         Ok(decode(&envelope.body, MAX_BODY_BYTES)?)
     }
 
-    /// Like [`Self::decode_as`], for a request or a notice. If its body is malformed, or a later
+    /// Decodes a request or a notice in an envelope. If its body is malformed, or a later
     /// version has added it, the sender has its answer, and the result is `None`. See
     /// [`Inbound::decode`].
     pub fn decode_inbound<T: BorshDeserialize + BorshSerialize>(
@@ -351,5 +322,25 @@ impl MeshTransport {
     fn envelope(&self, body: Vec<u8>, ttl_us: i64) -> Envelope {
         let now = self.now();
         self.0.sealer.lock().seal(now, now.plus_us(ttl_us), body)
+    }
+}
+
+impl Framing for MeshTransport {
+    fn frame(&self, request: Vec<u8>) -> Result<Bytes, RequestError> {
+        let too_large = RequestError::TooLarge {
+            lane: lanes::CONTROL.name(),
+            bytes: request.len(),
+            max: MAX_BODY_BYTES,
+        };
+        self.seal(request, UNTIL_ANSWERED_US).ok_or(too_large)
+    }
+
+    fn unframe(&self, response: Bytes) -> Result<Bytes, RequestError> {
+        match self.checked(&response) {
+            Ok(envelope) => Ok(envelope.body.into()),
+            Err(error) => Err(RequestError::Malformed {
+                reason: error.to_string(),
+            }),
+        }
     }
 }

@@ -1,6 +1,8 @@
 //! Sector messages on the "control" lane and on the sector and summary topics. New enum variants
 //! must be appended.
 
+use std::time::Duration;
+
 use borsh::{BorshDeserialize, BorshSerialize};
 use mesh30k_ledger::keys::Signature;
 use mesh30k_ledger::types::{ClusterId, Hash, NodeId, SectorId};
@@ -10,8 +12,18 @@ use mesh30k_membership_core::heartbeat::SignedHostBatch;
 use mesh30k_membership_core::lead::{FeedCursor, SectorDelta, SectorNews, Tenure};
 use mesh30k_membership_core::registry::{Search, SectorSummary, Summary};
 use mesh30k_membership_core::sli::{SliExcerpt, Window};
+use mesh30k_runtime::request::MEMORY_TIME;
+use mesh30k_runtime::{lanes, requests};
 use mesh30k_types::command::SignedCommand;
 use mesh30k_types::time::TimeUs;
+
+/// Maximum time for which a hub holds a poll of a feed. It is a little longer than the interval
+/// between lease renewals.
+pub(crate) const FEED_LONG_POLL: Duration = Duration::from_millis(3_500);
+/// Maximum time for which a hub holds a poll of its bulletin.
+pub(crate) const BULLETIN_LONG_POLL: Duration = Duration::from_secs(15);
+/// The service time of a witness. It covers the timeout of its own ping to a distant host.
+const WITNESS_TIME: Duration = Duration::from_secs(6);
 
 /// A one-way message on the "control" lane.
 #[derive(Clone, Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize)]
@@ -55,134 +67,77 @@ pub enum ControlNotice {
     Delta(SectorDelta),
 }
 
-/// A request on the "control" lane.
-#[derive(Clone, Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize)]
-pub enum ControlRequest {
-    /// Requests the time on the responder's system clock. Only validators answer.
-    Clock,
-    /// Requests a sector's current coordinator.
-    WhoLeads(SectorId),
-    /// Requests a sector's changes after a log position. [`FencingToken::NONE`] requests the full
-    /// state.
-    Delta {
-        sector: SectorId,
-        /// The last log position applied by the requester.
-        after: FencingToken,
-    },
-    /// Asks the recipient to probe a host. If the recipient is that host, this is a ping.
-    Probe(NodeId),
-    /// Sends the requester's breaker commands and requests the recipient's.
-    BreakerOrders(Vec<SignedCommand<BreakerCommand>>),
-    /// Requests the recipient's SLI history from its time as coordinator of a sector.
-    Slis { sector: SectorId, window: Window },
-    /// A step of an agent search in a large mesh.
-    Search(Box<SearchRequest>),
-    /// Requests the responder's mesh time. Only synchronised hubs and validators answer.
-    MeshClock,
-    /// A long poll of a sector's feed.
-    Feed {
-        sector: SectorId,
-        /// The term of the coordinator that the requester knows, or 0.
-        term: u64,
-        /// `None` requests the full feed at once.
-        cursor: Option<FeedCursor>,
-    },
-    /// Requests a hub's health bulletin.
-    Health {
-        /// The hash of the last bulletin from this hub.
-        known: Option<Hash>,
-        /// Whether the hub should hold the request while its bulletin is the known one.
-        waits: bool,
-    },
+requests! {
+    /// A message on the "control" lane.
+    pub enum ControlMessage on lanes::CONTROL {
+        Notice(ControlNotice);
+        /// Requests the time on the responder's debounced system clock. Only validators tell it.
+        GetClock -> Option<ClockStamps>;
+        /// Requests the responder's mesh time. Only synchronised hubs and validators tell it.
+        GetMeshClock -> Option<(ClockStamps, MeshOffset)>;
+        /// Requests a sector's current coordinator.
+        WhoLeads { sector: SectorId } -> Option<CoordinatorClaim>;
+        /// Requests a sector's changes after a log position. [`FencingToken::NONE`] requests the
+        /// full state. The answer is `None` if the responder has no state for the sector.
+        GetDelta { sector: SectorId, after: FencingToken } -> Option<DeltaPage>;
+        /// Asks for a sign of life.
+        Ping -> ();
+        /// Asks whether a host answers the recipient's ping. Only its sector's voters are told.
+        ProbeHost { host: NodeId } -> Option<bool>, within WITNESS_TIME;
+        /// Sends the requester's breaker commands, and requests the recipient's.
+        BreakerOrders { orders: Vec<SignedCommand<BreakerCommand>> }
+            -> Vec<SignedCommand<BreakerCommand>>;
+        /// Requests the recipient's SLI history from its time as coordinator of a sector.
+        GetSlis { sector: SectorId, window: Window } -> SliExcerpt;
+        /// Asks any hub which sectors may have a matching agent, best first. `requester` only seeds
+        /// the random choices.
+        FindSectors { search: Search, requester: NodeId, limit: u32 } -> Vec<SectorId>;
+        /// Asks a sector's voter for the signed heartbeats of hosts that have a matching agent. The
+        /// answer is a part of the sector's state, and must not be applied to a replica.
+        FindHosts { sector: SectorId, search: Search, requester: NodeId, limit: u32 }
+            -> Option<SectorDelta>;
+        /// Asks any hub for the statistics of the sectors for which it has a recent summary.
+        GetTotals -> Vec<(SectorId, Summary)>;
+        /// Long-polls a sector's feed, or requests all of it without a `cursor`. The answer names
+        /// the coordinator if its term is later than `term`. It is `None` if the responder does not
+        /// replicate the sector.
+        PollFeed { sector: SectorId, term: u64, cursor: Option<FeedCursor> }
+            -> Option<(SectorNews, Option<CoordinatorClaim>)>,
+            within FEED_LONG_POLL.saturating_add(MEMORY_TIME);
+        /// Requests a hub's health bulletin, unless it has the hash `known`.
+        GetHealth { known: Option<Hash> } -> Option<Box<HealthBulletin>>;
+        /// Long-polls for a health bulletin with another hash than `known`.
+        PollHealth { known: Option<Hash> } -> Option<Box<HealthBulletin>>,
+            within BULLETIN_LONG_POLL.saturating_add(MEMORY_TIME);
+    }
 }
 
-/// A response on the "control" lane.
-#[derive(Clone, Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize)]
-pub enum ControlAnswer {
-    /// The validator's receive and send timestamps, on its debounced system clock.
-    Clock {
-        /// The time at which the request arrived.
-        received: TimeUs,
-        /// The time at which the response was sent.
-        answered: TimeUs,
-    },
+/// The times at which a request arrived and was answered, on the responder's system clock.
+#[derive(Clone, Copy, Debug, BorshSerialize, BorshDeserialize)]
+pub struct ClockStamps {
+    pub received: TimeUs,
+    pub answered: TimeUs,
+}
+
+/// The correction that turns a hub's system clock into mesh time.
+#[derive(Clone, Copy, Debug, Default, BorshSerialize, BorshDeserialize)]
+pub struct MeshOffset {
+    /// Mesh time minus the system clock, in microseconds.
+    pub offset_us: i64,
+    /// Rate of change of the offset, in parts per billion.
+    pub skew_ppb: i64,
+    /// Error bound of the offset, in microseconds.
+    pub bound_us: i64,
+}
+
+/// A sector's changes and its coordinator.
+#[derive(Debug, BorshSerialize, BorshDeserialize)]
+pub struct DeltaPage {
+    pub delta: SectorDelta,
+    /// Whether the delta was truncated. If so, request the changes after its end position.
+    pub has_more: bool,
     /// The coordinator known to the responder.
-    Leads(Option<CoordinatorClaim>),
-    /// A sector's changes and its coordinator.
-    Delta {
-        delta: SectorDelta,
-        /// Whether the delta was truncated. If so, request the changes after its end position.
-        has_more: bool,
-        /// The coordinator known to the responder.
-        claim: Option<CoordinatorClaim>,
-    },
-    /// The request was refused for the given reason.
-    Refused(String),
-    /// Whether the probed host answered.
-    Reached(bool),
-    BreakerOrders(Vec<SignedCommand<BreakerCommand>>),
-    Slis(Box<SliExcerpt>),
-    Search(SearchAnswer),
-    /// A hub's timestamps on its system clock, and the correction that turns them into mesh time.
-    MeshClock {
-        received: TimeUs,
-        answered: TimeUs,
-        /// Mesh time minus the system clock, in microseconds.
-        offset_us: i64,
-        /// Rate of change of the offset, in parts per billion.
-        skew_ppb: i64,
-        /// Error bound of the offset, in microseconds.
-        bound_us: i64,
-    },
-    Feed {
-        news: Box<SectorNews>,
-        /// The coordinator, if its term is later than the requester's.
-        claim: Option<CoordinatorClaim>,
-    },
-    /// The hub's bulletin, or `None` if it is the known one.
-    Health(Option<Box<HealthBulletin>>),
-}
-
-/// A step of an agent search, sent to a hub. `requester` only seeds the random choices.
-#[derive(Clone, Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize)]
-pub enum SearchRequest {
-    /// Asks any hub which sectors may have a matching agent.
-    Sectors {
-        search: Search,
-        requester: NodeId,
-        limit: u32,
-    },
-    /// Asks a sector's voter for the heartbeats of hosts that have a matching agent.
-    Hosts {
-        sector: SectorId,
-        search: Search,
-        requester: NodeId,
-        limit: u32,
-    },
-    /// Asks any hub for the statistics of each sector.
-    Totals,
-}
-
-/// A hub's response to a [`SearchRequest`].
-#[derive(Clone, Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize)]
-pub enum SearchAnswer {
-    /// The sectors to ask, best first.
-    Sectors(Vec<SectorId>),
-    /// A part of the sector's state, with the hosts' signatures. It must not be applied to a
-    /// replica.
-    Hosts(Box<SectorDelta>),
-    /// The statistics of the sectors for which the hub has a recent summary.
-    Totals(Vec<(SectorId, Summary)>),
-}
-
-/// A message on the "control" lane.
-#[derive(Clone, Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize)]
-pub enum ControlMessage {
-    /// A one-way message.
-    Notice(ControlNotice),
-    /// A message that expects a response.
-    Request(ControlRequest),
-    Answer(ControlAnswer),
+    pub claim: Option<CoordinatorClaim>,
 }
 
 /// The leader of a sector's Raft group in a given term. A higher term supersedes a lower one.

@@ -14,11 +14,9 @@ use mesh30k_membership_core::health::HealthBulletin;
 use mesh30k_runtime::shared_tick;
 use tokio::time::{Instant, sleep};
 
-use crate::control::{ControlAnswer, ControlRequest, MeshTransport};
-use crate::health::BULLETIN_LONG_POLL;
+use crate::control::{BreakerOrders, GetHealth, MeshTransport, PollHealth};
 use crate::sectors::SectorHandle;
 
-const ASK_TIMEOUT: Duration = Duration::from_secs(3);
 const TURN: Duration = Duration::from_secs(60);
 /// Minimum interval between polls.
 const POLL_GAP: Duration = Duration::from_millis(250);
@@ -114,32 +112,24 @@ async fn fetch(
     known: Option<HealthBulletin>,
     waits: bool,
 ) -> Option<HealthBulletin> {
-    let request = ControlRequest::Health {
-        known: known.as_ref().map(HealthBulletin::hash),
-        waits,
-    };
-    let timeout = if waits && known.is_some() {
-        BULLETIN_LONG_POLL + ASK_TIMEOUT
+    let hash = known.as_ref().map(HealthBulletin::hash);
+    let changed = if waits && known.is_some() {
+        post.ask(hub, PollHealth { known: hash }).await
     } else {
-        ASK_TIMEOUT
+        post.ask(hub, GetHealth { known: hash }).await
     };
-    match post.ask(hub, request, timeout).await {
-        Ok(ControlAnswer::Health(changed)) => changed
-            .map(|it| *it)
-            .or(known)
-            .filter(HealthBulletin::is_bounded),
-        _ => None,
-    }
+    changed
+        .ok()?
+        .map(|it| *it)
+        .or(known)
+        .filter(HealthBulletin::is_bounded)
 }
 
 /// Sends this node's breaker commands to `node`, and merges those in the response.
 pub(super) async fn exchange_commands(sectors: &SectorHandle, node: NodeId) {
-    let request =
-        ControlRequest::BreakerOrders(sectors.health().exchange(Vec::new(), sectors.post().now()));
+    let orders = sectors.health().exchange(Vec::new(), sectors.post().now());
     // A failed exchange is retried after the next summary or bulletin.
-    if let Ok(ControlAnswer::BreakerOrders(theirs)) =
-        sectors.post().ask(node, request, ASK_TIMEOUT).await
-    {
+    if let Ok(theirs) = sectors.post().ask(node, BreakerOrders { orders }).await {
         sectors.health().exchange(theirs, sectors.post().now());
     }
 }

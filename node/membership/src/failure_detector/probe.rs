@@ -8,16 +8,16 @@ use mesh30k_ledger::types::NodeId;
 use mesh30k_membership_core::health::{Mode, ProbeOutcome, WITNESSES_ASKED};
 use mesh30k_p2p::RequestError;
 
-use crate::control::{ControlAnswer, ControlRequest, ControlRequestError, MeshTransport};
+use crate::control::{ControlRequestError, MeshTransport, Ping, ProbeHost};
 use crate::health::HealthHandle;
 use crate::sectors::voters;
 
 /// Delay before each direct probe, plus up to 100 % jitter. Three consecutive failures rule out a
 /// transient fault.
 const PAUSES_MS: [u64; 3] = [0, 100, 200];
-/// Ping timeout. It is doubled in a degraded mesh, where the surviving nodes are busier.
-const PING_TIMEOUT: Duration = Duration::from_secs(1);
-const WITNESS_TIMEOUT: Duration = Duration::from_secs(3);
+/// The time that a host has for a ping, besides the round trip. It is doubled in a degraded mesh,
+/// where the surviving nodes are busier.
+const PING_TIME: Duration = Duration::from_millis(750);
 
 /// Probes a host. `witnesses` lists the candidates for indirect probes in order of preference.
 pub(super) async fn probe(
@@ -39,14 +39,11 @@ pub(super) async fn probe(
         .filter(|node| post.reaches(*node))
         .take(WITNESSES_ASKED)
         .collect();
-    let ask = |node| post.ask(node, ControlRequest::Probe(host), WITNESS_TIMEOUT);
+    let ask = |node| post.ask(node, ProbeHost { host });
     let reached = join_all(asked.into_iter().map(ask))
         .await
         .into_iter()
-        .filter_map(|answer| match answer {
-            Ok(ControlAnswer::Reached(is_reached)) => Some(is_reached),
-            _ => None,
-        });
+        .filter_map(|answer| answer.ok().flatten());
     ProbeOutcome::of_witnesses(&reached.collect::<Vec<_>>(), witnesses.len())
 }
 
@@ -57,37 +54,37 @@ pub(crate) async fn witness(
     health: &HealthHandle,
     asker: Option<NodeId>,
     host: NodeId,
-) -> ControlAnswer {
+) -> Option<bool> {
     let roster = post.roster().load();
     let sector = roster.nodes.get(&host).and_then(|node| node.record.sector);
     let is_voter = sector
         .zip(asker)
         .is_some_and(|(sector, asker)| voters(&roster, sector).contains(&asker));
-    if is_voter || host == post.me() {
-        ControlAnswer::Reached(ping(post, health, host).await)
-    } else {
-        ControlAnswer::Refused(format!(
-            "only voters in the sector of node {host} may request a probe of it"
-        ))
+    if !is_voter {
+        return None;
     }
+    Some(ping(post, health, host).await)
 }
 
 async fn ping(post: &MeshTransport, health: &HealthHandle, host: NodeId) -> bool {
-    let timeout = if health.mode() > Some(Mode::Full) {
-        2 * PING_TIMEOUT
+    let service_time = if health.mode() > Some(Mode::Full) {
+        2 * PING_TIME
     } else {
-        PING_TIMEOUT
+        PING_TIME
     };
     if host == post.me() {
         return true;
     }
-    let answer = post.ask(host, ControlRequest::Probe(host), timeout).await;
+    let limit = service_time + post.round_trip_timeout(host);
+    let Ok(answer) = tokio::time::timeout(limit, post.ask(host, Ping)).await else {
+        return false;
+    };
     // A refusal also proves that the host is alive.
     matches!(
         answer,
         Ok(_)
             | Err(ControlRequestError::Network {
-                source: RequestError::Busy | RequestError::Refused { .. },
+                cause: RequestError::Busy | RequestError::Refused { .. },
                 ..
             })
     )

@@ -15,11 +15,10 @@ use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::{Notify, watch};
 
 use super::commands::{ApplyBreakerError, BreakerCommandStore};
+use crate::control::BULLETIN_LONG_POLL;
 
 /// Maximum time to wait for a breaker command to take effect before responding.
 const VISIBLE_TIMEOUT: Duration = Duration::from_secs(3);
-/// Maximum time for which a hub holds a poll of its bulletin.
-pub(crate) const BULLETIN_LONG_POLL: Duration = Duration::from_secs(15);
 
 #[derive(Default)]
 pub(crate) struct HealthState {

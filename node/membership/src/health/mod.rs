@@ -20,5 +20,4 @@ mod handle;
 pub(crate) mod report;
 
 pub use commands::ApplyBreakerError;
-pub(crate) use handle::BULLETIN_LONG_POLL;
 pub use handle::HealthHandle;

@@ -1,7 +1,6 @@
 //! Errors of node registration.
 
 use mesh30k_chain::{SubmitError, TxStatus, WalletError};
-use mesh30k_ledger::codec::CodecError;
 use mesh30k_ledger::features::topology::PROVEN_DAYS;
 use mesh30k_ledger::rejection::Rejection;
 use mesh30k_ledger::state::StateError;
@@ -43,8 +42,7 @@ pub enum RegistrationError {
         status: Box<TxStatus>,
         waited_s: u64,
     },
-    #[error(transparent)]
-    MalformedAnswer(#[from] CodecError),
+
     #[error(transparent)]
     Rejected(#[from] Rejection),
     #[error(transparent)]

@@ -25,11 +25,9 @@ mod upkeep;
 use std::sync::Arc;
 use std::time::Duration;
 
-use bytes::Bytes;
 use mesh30k_backoff::{Backoff, JitteredBackoff};
-use mesh30k_chain::{LedgerHandle, SponsorAnswer, SponsorRequest, TxMessage, TxStatus};
+use mesh30k_chain::{LedgerHandle, SponsorAnswer, SponsorRequest, TxStatus};
 use mesh30k_keys::identity::NodeIdentity;
-use mesh30k_ledger::codec::{decode, encode};
 use mesh30k_ledger::features::topology::{
     AgentRegistration, MAX_ADDRESSES, NodeRegistration, PROVEN_DAYS,
 };
@@ -46,7 +44,8 @@ use mesh30k_ledger::types::{
     AccountId, AgentClass, Capabilities, Declaration, Hash, NetworkKind, NodeId, Region,
 };
 use mesh30k_p2p::{Control, PeerId};
-use mesh30k_runtime::{clock, lanes, shared_tick};
+use mesh30k_runtime::request::call;
+use mesh30k_runtime::{clock, shared_tick};
 use tokio_util::sync::CancellationToken;
 
 use self::batch::AgentBatch;
@@ -57,8 +56,6 @@ use crate::reachability::ReachabilityWatch;
 
 /// Finality timeout, after which a registration is resubmitted.
 const FINAL_TIMEOUT: Duration = Duration::from_secs(10);
-/// Timeout for asking a validator to pay the registration fee.
-const SPONSOR_TIMEOUT: Duration = Duration::from_secs(5);
 /// Initial retry delay. It doubles after each failure, up to [`RETRY_PAUSE_MAX`].
 ///
 /// Without backoff, a hundred nodes joining at once would send the validators 300 requests per
@@ -485,7 +482,7 @@ impl Registrar {
         }
         if registration.node.is_none() {
             let found = tokio::time::timeout(
-                SPONSOR_TIMEOUT,
+                FINAL_TIMEOUT,
                 self.profile.findings.wait_for(Option::is_some),
             );
             found
@@ -648,13 +645,8 @@ impl Registrar {
         peer: PeerId,
         request: SponsorRequest,
     ) -> Result<Hash, RegistrationError> {
-        let body = Bytes::from(encode(&TxMessage::Sponsor(request)));
-        let answer = self
-            .control
-            .request(peer, lanes::TX, body, SPONSOR_TIMEOUT)
-            .await
-            .map_err(RegistrationError::NoResponse)?;
-        match decode::<SponsorAnswer>(&answer, 4_096)? {
+        let answer = call(&self.control, peer, request).await;
+        match answer.map_err(RegistrationError::NoResponse)? {
             SponsorAnswer::Sponsored(id) => Ok(id),
             SponsorAnswer::MoreWorkRequired { tries } => {
                 self.work.set_difficulty(tries);

@@ -15,7 +15,7 @@ use mesh30k_runtime::clock::monotonic;
 use parking_lot::Mutex;
 
 use super::handle::MeshHandle;
-use crate::control::{ControlAnswer, ControlRequest};
+use crate::control::WhoLeads;
 
 /// Maximum time to wait for a failover. It exceeds both the lease duration and the time for an
 /// election.
@@ -24,7 +24,6 @@ const FAILOVER_MS: u64 = 8_000;
 /// schedule work for an event's target time.
 const SETTLE: Duration = Duration::from_secs(1);
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
-const ASK_TIMEOUT: Duration = Duration::from_millis(500);
 /// Inverse of the tolerated fraction of orphaned agents (1 %). An agent is orphaned if it has no
 /// coordinator or cluster lead. An event is delayed only above this fraction.
 const NEGLIGIBLE: usize = 100;
@@ -155,10 +154,14 @@ impl MeshHandle {
     /// Returns whether a node has resumed its role. A connection is not enough: a restarted node
     /// holds no role until it has synchronised its sector.
     async fn is_back(&self, node: NodeId, sector: SectorId) -> bool {
-        let answer = self
-            .post()
-            .ask(node, ControlRequest::WhoLeads(sector), ASK_TIMEOUT)
-            .await;
-        matches!(answer, Ok(ControlAnswer::Leads(Some(said))) if Some(said.coordinator) == self.coordinator_of(sector))
+        // The caller repeats the question, and must not wait for a dial.
+        if !self.post().reaches(node) {
+            if let Some(peer) = self.roster().peer_of(node) {
+                self.post().control().connect(peer).ok();
+            }
+            return false;
+        }
+        let answer = self.post().ask(node, WhoLeads { sector }).await;
+        matches!(answer, Ok(Some(said)) if Some(said.coordinator) == self.coordinator_of(sector))
     }
 }

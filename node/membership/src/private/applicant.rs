@@ -11,14 +11,12 @@ use mesh30k_ledger::operation::AdmitMember;
 use mesh30k_ledger::types::TimeMs;
 use mesh30k_p2p::{Control, Keypair, PeerId, RequestError};
 use mesh30k_runtime::clock::wall_ms;
+use mesh30k_runtime::request::call;
 
-use super::send::SendError;
 use super::token::InvitationToken;
-use super::wire::{APPLY_TIMEOUT, Request, Response};
+use super::wire::{Apply, Check, Decision, Membership};
 use crate::probe::network_name;
 
-/// Timeout for connecting to a member and getting its first answer.
-const CONTACT_TIMEOUT: Duration = Duration::from_secs(4);
 /// Timeout for finding out who else answers at the members' addresses.
 const STRANGER_TIMEOUT: Duration = Duration::from_secs(1);
 
@@ -86,8 +84,7 @@ impl Applicant<'_> {
                 let _ = control.add_address(contact.peer, address.clone());
             }
             checks.push(async {
-                Request::Check
-                    .send(control, contact.peer, CONTACT_TIMEOUT)
+                call(control, contact.peer, Check)
                     .await
                     .map(|answer| (contact.peer, answer))
             });
@@ -100,13 +97,13 @@ impl Applicant<'_> {
             let peer = match checks.next().await {
                 Some(Ok((
                     peer,
-                    Response::Unknown { branch } | Response::Member { branch, .. },
+                    Membership::Unknown { branch } | Membership::Member { branch, .. },
                 ))) if branch != self.token.branch => {
                     on_other_branch.push(peer);
                     continue;
                 }
                 Some(Ok((peer, _))) => peer,
-                Some(Err(SendError::Request(RequestError::Incompatible(versions)))) => {
+                Some(Err(RequestError::Incompatible(versions))) => {
                     incompatible = Some(versions);
                     continue;
                 }
@@ -122,6 +119,7 @@ impl Applicant<'_> {
                 Ok(refused @ Admission::Refused(_)) => admission = refused,
                 Ok(decided) => return decided,
                 Err(_) if matches!(admission, Admission::Refused(_)) => {}
+                Err(RequestError::Refused { reason }) => admission = Admission::Postponed(reason),
                 Err(error) => admission = Admission::Postponed(error.to_string()),
             }
         }
@@ -151,29 +149,23 @@ impl Applicant<'_> {
                 .all(|node| contacts.iter().all(|it| it.peer != node.peer))
     }
 
-    async fn ask(&self, control: &Control, peer: PeerId) -> Result<Admission, SendError> {
-        let request = Request::Apply {
+    async fn ask(&self, control: &Control, peer: PeerId) -> Result<Admission, RequestError> {
+        let request = Apply {
             admit: Box::new(self.admit.clone()),
             clock: TimeMs(wall_ms()),
         };
-        match request
-            .send(control, peer, APPLY_TIMEOUT.saturating_add(CONTACT_TIMEOUT))
-            .await?
-        {
-            Response::Admitted(genesis)
+        match call(control, peer, request).await? {
+            Decision::Admitted(genesis)
                 if genesis.context() == self.token.context
                     && genesis.kind().is_membership_closed() =>
             {
                 Ok(Admission::Admitted(genesis))
             }
-            Response::Admitted(_) => Ok(Admission::Refused(
+            Decision::Admitted(_) => Ok(Admission::Refused(
                 "the member belongs to another mesh".to_owned(),
             )),
-            Response::Refused(reason) => Ok(Admission::Refused(reason)),
-            Response::Removed { .. } => Ok(Admission::Removed),
-            Response::Approved(_) | Response::Member { .. } | Response::Unknown { .. } => {
-                Err(SendError::UnexpectedAnswer)
-            }
+            Decision::Refused(reason) => Ok(Admission::Refused(reason)),
+            Decision::Removed => Ok(Admission::Removed),
         }
     }
 }

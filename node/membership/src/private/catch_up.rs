@@ -9,13 +9,13 @@ use futures::StreamExt as _;
 use futures::stream::FuturesUnordered;
 use mesh30k_chain::{FinalBlockTip, LedgerHandle};
 use mesh30k_ledger::types::{Height, NodeId};
-use mesh30k_p2p::{Control, PeerId};
+use mesh30k_p2p::{Control, PeerId, RequestError};
+use mesh30k_runtime::request::call;
 use mesh30k_runtime::shared_tick;
 use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
 
-use super::send::SendError;
-use super::wire::{Request, Response};
+use super::wire::{Check, Membership};
 
 /// A member that is not connected after this time counts as away.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
@@ -79,13 +79,12 @@ async fn height_of(
     node: NodeId,
     peer: PeerId,
 ) -> Option<Height> {
-    let request = Request::Check;
     let answer = first_answer(
-        || request.send(control, peer, CHECK_TIMEOUT),
+        || call(control, peer, Check),
         || control.is_connected(&peer),
     )
     .await;
-    let Some(Response::Member { height, branch, .. }) = answer else {
+    let Some(Membership::Member { height, branch, .. }) = answer else {
         return None;
     };
     let own = ledger.trust().branch();
@@ -105,9 +104,12 @@ async fn height_of(
 ///
 /// One failure proves nothing: both nodes dial at a start, and closing the duplicate connection
 /// fails its requests.
-async fn first_answer<F>(send: impl Fn() -> F, is_connected: impl Fn() -> bool) -> Option<Response>
+async fn first_answer<F>(
+    send: impl Fn() -> F,
+    is_connected: impl Fn() -> bool,
+) -> Option<Membership>
 where
-    F: Future<Output = Result<Response, SendError>>,
+    F: Future<Output = Result<Membership, RequestError>>,
 {
     let answer = async {
         loop {
@@ -155,9 +157,9 @@ mod tests {
         let attempts = Cell::new(0);
         let send = || async {
             if attempts.replace(attempts.get() + 1) < failures {
-                return Err(SendError::UnexpectedAnswer);
+                return Err(RequestError::Lost);
             }
-            Ok(Response::Unknown { branch: Hash::ZERO })
+            Ok(Membership::Unknown { branch: Hash::ZERO })
         };
         first_answer(send, || false).await.is_some()
     }

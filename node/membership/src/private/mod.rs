@@ -22,7 +22,6 @@ mod catch_up;
 mod relay;
 mod removal;
 mod seating;
-mod send;
 mod server;
 mod split_brain;
 mod temporary;

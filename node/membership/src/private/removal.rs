@@ -11,14 +11,14 @@ use mesh30k_ledger::query;
 use mesh30k_ledger::state::StateError;
 use mesh30k_ledger::types::{Hash, NodeId, Round};
 use mesh30k_p2p::Control;
+use mesh30k_runtime::request::call;
 use mesh30k_runtime::{clock, shared_tick};
 use tokio_util::sync::CancellationToken;
 
 use super::server::{can_vote, was_removed};
-use super::wire::{Request, Response};
+use super::wire::{Check, Membership};
 
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
-const CHECK_TIMEOUT: Duration = Duration::from_secs(3);
 /// The members are asked when no block has arrived for this long. An idle ledger makes a block
 /// every 5 s.
 const SILENCE_MS: u64 = 6_000;
@@ -46,21 +46,25 @@ enum Standing {
 
 impl Standing {
     /// Interprets an answer. `is_trusted` says whether the member may remove this node.
-    fn of(answer: &Response, is_trusted: bool, own_round: Round, own_branch: Hash) -> Option<Self> {
+    fn of(
+        answer: &Membership,
+        is_trusted: bool,
+        own_round: Round,
+        own_branch: Hash,
+    ) -> Option<Self> {
         match answer {
-            Response::Member {
+            Membership::Member {
                 can_vote: true,
                 branch,
                 ..
             } if *branch == own_branch => Some(Self::CanVote),
-            Response::Member { .. } => Some(Self::CannotVote),
-            Response::Removed { round } if is_trusted && *round >= own_round => {
+            Membership::Member { .. } => Some(Self::CannotVote),
+            Membership::Removed { round } if is_trusted && *round >= own_round => {
                 Some(Self::ConfirmsRemoval)
             }
-            Response::Removed { .. } => Some(Self::Disputes),
+            Membership::Removed { .. } => Some(Self::Disputes),
             // On the same branch, the member has only not seen the admission yet.
-            Response::Unknown { branch } => (*branch != own_branch).then_some(Self::Disputes),
-            Response::Admitted(_) | Response::Refused(_) | Response::Approved(_) => None,
+            Membership::Unknown { branch } => (*branch != own_branch).then_some(Self::Disputes),
         }
     }
 }
@@ -144,7 +148,7 @@ impl RemovalWatch {
             (
                 node.record.id,
                 node.peer,
-                Request::Check.send(control, node.peer, CHECK_TIMEOUT).await,
+                call(control, node.peer, Check).await,
             )
         }));
         let answers = answers.await;
@@ -184,7 +188,7 @@ mod tests {
     fn plain_member_cannot_stop_a_node_by_claiming_its_removal() {
         let removed = |round, is_trusted| {
             Standing::of(
-                &Response::Removed {
+                &Membership::Removed {
                     round: Round(round),
                 },
                 is_trusted,

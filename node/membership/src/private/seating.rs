@@ -16,14 +16,14 @@ use mesh30k_ledger::state::StateError;
 use mesh30k_ledger::types::{NodeId, TimeMs};
 use mesh30k_membership_core::seating::{Candidate, SeatPlanner};
 use mesh30k_p2p::Control;
+use mesh30k_runtime::request::call;
 use mesh30k_runtime::{clock, shared_tick};
 use parking_lot::{Mutex, MutexGuard};
 
 use super::server::can_vote;
-use super::wire::{Request, Response};
+use super::wire::{Approve, Check, Membership};
 
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
-const PROBE_TIMEOUT: Duration = Duration::from_secs(2);
 /// Keeps repeated requests for approval within the rate limit that they share with the probes.
 const APPROVAL_RETRY: Duration = Duration::from_secs(2);
 /// A member that lacks more blocks is still syncing.
@@ -150,7 +150,7 @@ impl Seating<'_> {
     /// Tries the approval of each of the `others`, so that one validator cannot block a change with
     /// an invalid one.
     async fn submit_approved(&self, validators: Vec<NodeId>, others: Vec<NodeId>) {
-        let request = Request::Approve {
+        let request = Approve {
             validators: validators.clone(),
         };
         for node in others {
@@ -161,8 +161,7 @@ impl Seating<'_> {
                 .peer_of(node)
                 .filter(|peer| self.control.is_connected(peer));
             let Some(peer) = peer else { continue };
-            if let Ok(Response::Approved(approval)) =
-                request.send(self.control, peer, PROBE_TIMEOUT).await
+            if let Ok(approval) = call(self.control, peer, request.clone()).await
                 && self
                     .submit(SeatValidators {
                         validators: validators.clone(),
@@ -223,9 +222,9 @@ impl Seating<'_> {
             .height
             .0
             .saturating_sub(LAG_BLOCKS_MAX);
-        let answer = Request::Check.send(self.control, peer, PROBE_TIMEOUT).await;
+        let answer = call(self.control, peer, Check).await;
         let own = self.ledger.trust().branch().id();
-        matches!(answer, Ok(Response::Member { height, can_vote: true, branch }) if height.0 >= needed && branch == own)
+        matches!(answer, Ok(Membership::Member { height, can_vote: true, branch }) if height.0 >= needed && branch == own)
     }
 
     /// Returns whether the ledger has accepted the change.

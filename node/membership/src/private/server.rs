@@ -3,19 +3,20 @@
 use std::sync::Arc;
 
 use mesh30k_chain::{LedgerHandle, WalletError};
-use mesh30k_ledger::codec::encode;
 use mesh30k_ledger::operation::{AdmitMember, Operation};
 use mesh30k_ledger::query;
 use mesh30k_ledger::rejection::{Done, Limit, Rejection};
+use mesh30k_ledger::signing::KeyedSignature;
 use mesh30k_ledger::state::StateError;
 use mesh30k_ledger::types::{NodeId, SpanMs, TimeMs};
 use mesh30k_p2p::{Inbox, PeerId, peer_span, public_key_of};
 use mesh30k_runtime::inbound::decode;
+use mesh30k_runtime::request::Request as _;
 use mesh30k_runtime::{access, clock, roster, supervise};
 use tokio::sync::Semaphore;
 
 use super::seating::SharedPlanner;
-use super::wire::{APPLY_TIMEOUT, Request, Response};
+use super::wire::{APPLY_TIMEOUT, AdmissionRequest, Apply, Approve, Check, Decision, Membership};
 
 /// Maximum number of applications that wait for a block. Only a valid invitation can occupy a
 /// place.
@@ -54,7 +55,7 @@ enum Undecided {
 pub(super) async fn serve(inbox: &mut Inbox, ledger: &LedgerHandle, planner: &SharedPlanner) {
     let pending = Arc::new(Semaphore::new(PENDING_MAX));
     while let Some(mut inbound) = inbox.recv().await {
-        let Some(request) = decode::<Request>(&mut inbound) else {
+        let Some(request) = decode(&mut inbound) else {
             continue;
         };
         let Some(reply) = inbound.reply.take() else {
@@ -71,51 +72,53 @@ pub(super) async fn serve(inbox: &mut Inbox, ledger: &LedgerHandle, planner: &Sh
         let pending = Arc::clone(&pending);
         let planner = planner.clone();
         supervise::spawn("admission", async move {
+            let peer = &inbound.peer;
             let answer = match request {
-                Request::Check => check(&ledger, &inbound.peer),
-                Request::Apply { admit, clock } => {
-                    apply(&ledger, &inbound.peer, *admit, clock, &pending).await
+                AdmissionRequest::Check => check(&ledger, peer).map(|it| Check::answer(&it)),
+                AdmissionRequest::Apply { admit, clock } => {
+                    apply(&ledger, peer, *admit, clock, &pending)
+                        .await
+                        .inspect(|decision| log_decision(peer, decision))
+                        .map(|decision| Apply::answer(&decision))
                 }
-                Request::Approve { validators } => {
-                    approve(&ledger, &inbound.peer, &planner, &validators)
+                AdmissionRequest::Approve { validators } => {
+                    approve(&ledger, peer, &planner, &validators).map(|it| Approve::answer(&it))
                 }
             };
             drop(permit);
             match answer {
-                Ok(response) => {
-                    log_decision(&inbound.peer, &response);
-                    reply.send(encode(&response).into());
-                }
+                Ok(answer) => reply.send(answer),
                 Err(error) => reply.refuse(&error.to_string()),
             }
         });
     }
 }
 
-fn log_decision(peer: &PeerId, response: &Response) {
+fn log_decision(peer: &PeerId, decision: &Decision) {
     let _span = peer_span(peer).entered();
-    match response {
-        Response::Admitted(_) => tracing::debug!("admitted peer as a member"),
-        Response::Refused(reason) => tracing::debug!(?reason, "refused application to join"),
-        Response::Removed { .. } => tracing::debug!("refused peer: it was removed from the mesh"),
-        Response::Unknown { .. } => tracing::debug!("told the peer that it is not a member"),
-        Response::Member { .. } | Response::Approved(_) => {}
+    match decision {
+        Decision::Admitted(_) => tracing::debug!("admitted peer as a member"),
+        Decision::Refused(reason) => tracing::debug!(?reason, "refused application to join"),
+        Decision::Removed => tracing::debug!("refused peer: it was removed from the mesh"),
     }
 }
 
-fn check(ledger: &LedgerHandle, peer: &PeerId) -> Result<Response, Undecided> {
+fn check(ledger: &LedgerHandle, peer: &PeerId) -> Result<Membership, Undecided> {
     let branch = ledger.trust().branch().id();
     if ledger.reader().roster().node_of(peer).is_some() {
-        return Ok(Response::Member {
+        return Ok(Membership::Member {
             height: ledger.reader().tip().height,
             can_vote: can_vote(ledger),
             branch,
         });
     }
+
+    peer_span(peer).in_scope(|| tracing::debug!("told the peer that it is not a member"));
     if was_removed(ledger, peer)? {
-        removed(ledger)
+        let round = ledger.reader().read(query::tip)?.round;
+        Ok(Membership::Removed { round })
     } else {
-        Ok(Response::Unknown { branch })
+        Ok(Membership::Unknown { branch })
     }
 }
 
@@ -124,7 +127,7 @@ fn approve(
     peer: &PeerId,
     planner: &SharedPlanner,
     validators: &[NodeId],
-) -> Result<Response, Undecided> {
+) -> Result<KeyedSignature, Undecided> {
     let is_member = ledger.reader().roster().node_of(peer).is_some();
     if !is_member
         || !planner
@@ -133,15 +136,7 @@ fn approve(
     {
         return Err(Undecided::NotApproved);
     }
-    Ok(Response::Approved(
-        ledger.wallet().approve_seating(validators)?,
-    ))
-}
-
-fn removed(ledger: &LedgerHandle) -> Result<Response, Undecided> {
-    Ok(Response::Removed {
-        round: ledger.reader().read(query::tip)?.round,
-    })
+    Ok(ledger.wallet().approve_seating(validators)?)
 }
 
 /// Returns whether this node votes, or would vote if it were a validator.
@@ -177,14 +172,14 @@ async fn apply(
     admit: AdmitMember,
     applicant_clock: TimeMs,
     pending: &Semaphore,
-) -> Result<Response, Undecided> {
+) -> Result<Decision, Undecided> {
     let key = admit.application.node.registration.transport_key.clone();
     if roster::peer_of(&key) != Some(*peer) {
-        return Ok(Response::Refused(
+        return Ok(Decision::Refused(
             "the application was made for another machine".to_owned(),
         ));
     }
-    let admitted = || Response::Admitted(Box::new(ledger.reader().genesis().clone()));
+    let admitted = || Decision::Admitted(Box::new(ledger.reader().genesis().clone()));
     // The roster follows the state a moment later, so read the state.
     let is_member = || {
         ledger
@@ -206,7 +201,7 @@ async fn apply(
         Ok(()) | Err(Rejection::AlreadyDone(Done::KeyRetired(_)))
     );
     if is_invited && was_removed(ledger, peer)? {
-        return removed(ledger);
+        return Ok(Decision::Removed);
     }
     if let Err(rejection) = verdict {
         return refuse(ledger, rejection);
@@ -247,7 +242,7 @@ fn check_clock(applicant: TimeMs, now: TimeMs) -> Result<(), Undecided> {
 
 /// Refuses an application, or postpones it if it lacks only a place that a temporary member will
 /// free.
-fn refuse(ledger: &LedgerHandle, rejection: Rejection) -> Result<Response, Undecided> {
+fn refuse(ledger: &LedgerHandle, rejection: Rejection) -> Result<Decision, Undecided> {
     if let Rejection::TooMany {
         what: Limit::Members,
         max,
@@ -261,7 +256,7 @@ fn refuse(ledger: &LedgerHandle, rejection: Rejection) -> Result<Response, Undec
     {
         return Err(Undecided::Full(max));
     }
-    Ok(Response::Refused(rejection.to_string()))
+    Ok(Decision::Refused(rejection.to_string()))
 }
 
 #[cfg(test)]

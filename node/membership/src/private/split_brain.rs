@@ -11,13 +11,13 @@ use mesh30k_chain::LedgerHandle;
 use mesh30k_chain::member_recovery::UnseenMember;
 use mesh30k_ledger::types::NodeId;
 use mesh30k_p2p::{Control, Multiaddr};
+use mesh30k_runtime::request::call;
 use mesh30k_runtime::{losses, roster, shared_tick};
 
 use super::server::was_removed;
-use super::wire::{Request, Response};
+use super::wire::{Check, Membership};
 
 const POLL_INTERVAL: Duration = Duration::from_secs(30);
-const CHECK_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Runs until the future is dropped.
 pub(super) async fn watch(ledger: &LedgerHandle, control: &Control) {
@@ -54,10 +54,8 @@ async fn check(ledger: &LedgerHandle, control: &Control, node: NodeId, member: U
         dials.extend(address.map(|address| control.dial(address)));
     }
     // Failures are expected, because the machine is usually lost.
-    tokio::time::timeout(CHECK_TIMEOUT, join_all(dials))
-        .await
-        .ok();
-    if let Ok(Response::Removed { .. }) = Request::Check.send(control, peer, CHECK_TIMEOUT).await {
+    join_all(dials).await;
+    if let Ok(Membership::Removed { .. }) = call(control, peer, Check).await {
         let loss = format!(
             "the removed member {name} says that it has removed this machine, so the mesh may have \
              split in two. Keep one side, and join the other side's machines to it with new tokens \

@@ -10,17 +10,17 @@ use mesh30k_ledger::state::StateError;
 use mesh30k_ledger::types::{NodeId, TimeMs};
 use mesh30k_membership_core::eviction::EvictionTimer;
 use mesh30k_p2p::{Control, PeerId};
+use mesh30k_runtime::request::call;
 use mesh30k_runtime::{clock, shared_tick};
 
 use super::seating::candidates;
 use super::server::was_removed;
-use super::wire::{Request, Response};
+use super::wire::{Check, Membership};
 
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// Time that a stopping node waits for its removal. Slurm kills a job 30 s after SIGTERM.
 const LEAVE_TIMEOUT: Duration = Duration::from_secs(10);
 const CONFIRM_INTERVAL: Duration = Duration::from_millis(500);
-const CONFIRM_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The reason why a temporary member may still be listed after it has stopped.
 #[derive(Debug, thiserror::Error)]
@@ -73,8 +73,8 @@ async fn await_removal(ledger: &LedgerHandle, control: &Control) -> Result<(), S
         .filter_map(|seat| roster.peer_of(seat.node))
         .collect();
     let confirm = |peer| async move {
-        let answer = Request::Check.send(control, peer, CONFIRM_TIMEOUT).await;
-        matches!(answer, Ok(Response::Removed { .. }))
+        let answer = call(control, peer, Check).await;
+        matches!(answer, Ok(Membership::Removed { .. }))
     };
     while !was_removed(ledger, &control.local_peer_id())? {
         tokio::time::sleep(CONFIRM_INTERVAL).await;

@@ -8,26 +8,28 @@ use mesh30k_ledger::genesis::Genesis;
 use mesh30k_ledger::operation::AdmitMember;
 use mesh30k_ledger::signing::KeyedSignature;
 use mesh30k_ledger::types::{ChainId, Hash, Height, MemberName, NodeId, Round, TimeMs};
+use mesh30k_runtime::request::MEMORY_TIME;
+use mesh30k_runtime::{lanes, requests};
 
 /// Time that a member waits for an application to become final.
 pub(super) const APPLY_TIMEOUT: Duration = Duration::from_secs(10);
 
-#[derive(Debug, BorshSerialize, BorshDeserialize)]
-pub(super) enum Request {
-    /// Asks whether the sender is a member.
-    Check,
-    /// Applies for membership. Repeating an accepted application is harmless. `clock` is the
-    /// sender's system clock.
-    Apply {
-        admit: Box<AdmitMember>,
-        clock: TimeMs,
-    },
-    /// Asks a validator to approve the next validators.
-    Approve { validators: Vec<NodeId> },
+requests! {
+    /// A request on the admission lane. A member refuses it if it cannot decide now.
+    pub(super) enum AdmissionRequest on lanes::ADMISSION {
+        /// Asks whether the sender is a member.
+        Check -> Membership;
+        /// Applies for membership. Repeating an accepted application is harmless. `clock` is the
+        /// sender's system clock.
+        Apply { admit: Box<AdmitMember>, clock: TimeMs } -> Decision,
+            within APPLY_TIMEOUT.saturating_add(MEMORY_TIME);
+        /// Asks a validator to approve the next validators.
+        Approve { validators: Vec<NodeId> } -> KeyedSignature;
+    }
 }
 
 #[derive(Debug, BorshSerialize, BorshDeserialize)]
-pub(super) enum Response {
+pub(super) enum Membership {
     /// The sender of a check is a member, so it may learn the state of the answering node.
     Member {
         height: Height,
@@ -39,12 +41,16 @@ pub(super) enum Response {
     /// The sender was removed from the mesh. Its keys can never join again. `round` counts the
     /// answering node's recoveries.
     Removed { round: Round },
+}
+
+#[derive(Debug, BorshSerialize, BorshDeserialize)]
+pub(super) enum Decision {
     /// The applicant is a member.
     Admitted(Box<Genesis>),
     /// The ledger rejects the application, for this reason.
     Refused(String),
-    /// The answering validator approves the next validators.
-    Approved(KeyedSignature),
+    /// The applicant's keys belong to a removed member.
+    Removed,
 }
 
 /// The contents of an invitation token, in each format that a release has written.

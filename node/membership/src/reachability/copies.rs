@@ -13,11 +13,12 @@ use std::time::Duration;
 use mesh30k_backoff::Backoff;
 use mesh30k_chain::LedgerHandle;
 use mesh30k_ledger::types::{NodeId, SpanMs, TimeMs};
-use mesh30k_p2p::{Control, DIAL_BACK_TIMEOUT, PeerId};
-use mesh30k_runtime::{clock, lanes, shared_tick};
+use mesh30k_p2p::{Control, PeerId};
+use mesh30k_runtime::request::call;
+use mesh30k_runtime::{clock, shared_tick};
 use tokio::sync::watch;
 
-use super::wire::DialBackRequest;
+use super::wire::CheckIn;
 
 /// Pauses between check-ins. They begin again after a lost connection, which a copy causes when it
 /// connects.
@@ -129,11 +130,7 @@ fn choose_witness(ledger: &LedgerHandle, control: &Control) -> Option<(NodeId, P
 }
 
 async fn check_in(control: &Control, peer: PeerId, instance: u64) -> Option<bool> {
-    let body = postcard::to_stdvec(&DialBackRequest::CheckIn(instance)).ok()?;
-    let answer = control
-        .request(peer, lanes::DIAL_BACK, body.into(), DIAL_BACK_TIMEOUT)
-        .await;
-    postcard::from_bytes(&answer.ok()?).ok()
+    call(control, peer, CheckIn { instance }).await.ok()
 }
 
 async fn disconnected(control: &Control, peer: PeerId) {

@@ -39,8 +39,9 @@ use mesh30k_api::status::NatKind;
 use mesh30k_backoff::{Backoff, JitteredBackoff};
 use mesh30k_chain::LedgerHandle;
 use mesh30k_config::P2pSettings;
-use mesh30k_p2p::{AcceptError, Control, DIAL_BACK_TIMEOUT, PeerId, PeerInfo, ip_of, port_of};
+use mesh30k_p2p::{AcceptError, Control, PeerId, PeerInfo, ip_of, port_of};
 use mesh30k_runtime::hubs::Hubs;
+use mesh30k_runtime::request::call;
 use mesh30k_runtime::supervise::spawn_restarted;
 use mesh30k_runtime::{lanes, shared_tick};
 use tokio::sync::watch;
@@ -52,8 +53,7 @@ use self::interfaces::scope_of_address;
 pub use self::interfaces::{LocalAddress, address_rows, best_addresses, local_addresses};
 pub(crate) use self::interfaces::{scope_of, scope_of_text, without_interface_id};
 use self::port_mapping::PortMapping;
-pub use self::wire::DialBackRequest;
-use self::wire::DialBackResponse;
+pub use self::wire::{CheckIn, DialBackMessage, DialBackRequest, DialBackResponse};
 
 /// Number of validators asked per check. Two are needed to determine the NAT type.
 const WITNESSES: usize = 2;
@@ -315,17 +315,7 @@ impl DialBackClient {
     }
 
     async fn ask(&self, peer: PeerId, question: &DialBackRequest) -> Option<DialBackResponse> {
-        let body = postcard::to_stdvec(question).ok()?.into();
-        let answer = self
-            .control
-            .request(
-                peer,
-                lanes::DIAL_BACK,
-                body,
-                DIAL_BACK_TIMEOUT.saturating_mul(2),
-            )
-            .await;
-        let answer: DialBackResponse = postcard::from_bytes(&answer.ok()?).ok()?;
+        let answer = call(&self.control, peer, question.clone()).await.ok()?;
         // If the validator dialled this node by DNS name, it has no observed IP address and cannot
         // test the ports. Discard its answer.
         (answer.observed.is_some() || matches!(question, DialBackRequest::Announced(_)))

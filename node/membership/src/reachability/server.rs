@@ -5,12 +5,14 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 
 use mesh30k_chain::LedgerHandle;
-use mesh30k_p2p::{Control, Inbox, Multiaddr, PeerInfo, Undecodable, dial_back, ip_of, port_of};
+use mesh30k_p2p::{Control, Inbox, Multiaddr, PeerInfo, dial_back, ip_of, port_of};
+use mesh30k_runtime::inbound::decode;
+use mesh30k_runtime::request::Request as _;
 use mesh30k_runtime::{access, supervise};
 use tokio::sync::Semaphore;
 
 use super::copies::CheckIns;
-use super::wire::{DialBackRequest, DialBackResponse};
+use super::wire::{CheckIn, DialBackMessage, DialBackRequest, DialBackResponse};
 
 /// Maximum number of concurrent dial-backs.
 const AT_ONCE_MAX: usize = 64;
@@ -20,22 +22,25 @@ pub(super) async fn serve(inbox: &mut Inbox, ledger: &LedgerHandle, control: &Co
     let places = Arc::new(Semaphore::new(AT_ONCE_MAX));
     let mut check_ins = CheckIns::default();
     while let Some(mut inbound) = inbox.recv().await {
-        let Some(question) = inbound.decode(parse) else {
+        let Some(message) = decode(&mut inbound) else {
             continue;
         };
         let Some(reply) = inbound.reply.take() else {
             continue;
         };
-        if let DialBackRequest::CheckIn(instance) = question {
-            if let Err(over) = inbound.admit(&access::CHECK_IN.quota) {
-                reply.refuse(&over.to_string());
+        let question = match message {
+            DialBackMessage::Dial(question) => question,
+            DialBackMessage::CheckIn { instance } => {
+                if let Err(over) = inbound.admit(&access::CHECK_IN.quota) {
+                    reply.refuse(&over.to_string());
+                    continue;
+                }
+                let node = ledger.reader().roster().node_of(&inbound.peer);
+                let has_copy = node.is_some_and(|node| check_ins.record(node, instance));
+                reply.send(CheckIn::answer(&has_copy));
                 continue;
             }
-            let node = ledger.reader().roster().node_of(&inbound.peer);
-            let has_copy = node.is_some_and(|node| check_ins.record(node, instance));
-            reply.send(postcard::to_stdvec(&has_copy).unwrap_or_default().into());
-            continue;
-        }
+        };
 
         let admit = || {
             let pass = inbound
@@ -64,19 +69,11 @@ pub(super) async fn serve(inbox: &mut Inbox, ledger: &LedgerHandle, control: &Co
             Ok((peer, held)) => drop(supervise::spawn("dial-back", async move {
                 let answer = try_dial_back(&peer, &question).await;
                 drop(held);
-                reply.send(postcard::to_stdvec(&answer).unwrap_or_default().into());
+                reply.send(DialBackRequest::answer(&answer));
             })),
             Err(reason) => reply.refuse(&reason),
         }
     }
-}
-
-fn parse(body: &[u8]) -> Result<DialBackRequest, Undecodable> {
-    postcard::from_bytes(body).map_err(|error| match error {
-        // Serde reports an unknown variant as a custom error.
-        postcard::Error::SerdeDeCustom => Undecodable::Unknown,
-        _ => Undecodable::Malformed,
-    })
 }
 
 async fn try_dial_back(peer: &PeerInfo, question: &DialBackRequest) -> DialBackResponse {

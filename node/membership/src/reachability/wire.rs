@@ -2,22 +2,31 @@
 
 use std::net::SocketAddr;
 
-use serde::{Deserialize, Serialize};
+use borsh::{BorshDeserialize, BorshSerialize};
+use mesh30k_p2p::DIAL_BACK_TIMEOUT;
+use mesh30k_runtime::{lanes, requests};
+
+requests! {
+    /// A request on the "dial-back" lane.
+    pub enum DialBackMessage on lanes::DIAL_BACK {
+        Dial(DialBackRequest) -> DialBackResponse, within DIAL_BACK_TIMEOUT;
+        /// Records the requester's instance number. The answer is whether it has a second copy.
+        CheckIn { instance: u64 } -> bool;
+    }
+}
 
 /// A dial-back request.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize)]
 pub enum DialBackRequest {
     /// Dial these ports at the requester's observed IP address.
     Ports(Vec<u16>),
     /// Dial these multiaddresses, taken from the requester's configuration.
     Announced(Vec<String>),
-    /// Record the requester's instance number. The answer is whether it has a second copy.
-    CheckIn(u64),
 }
 
 /// A validator's dial-back result.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) struct DialBackResponse {
+#[derive(Clone, Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize)]
+pub struct DialBackResponse {
     /// The requester's address, as seen by the validator.
     pub(super) observed: Option<SocketAddr>,
     pub(super) is_reached: bool,
@@ -30,7 +39,6 @@ impl DialBackRequest {
         match self {
             Self::Ports(ports) => ports.iter().filter_map(at).collect(),
             Self::Announced(addresses) => addresses.clone(),
-            Self::CheckIn(_) => Vec::new(),
         }
     }
 }

@@ -3,7 +3,6 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
-use std::time::Duration;
 
 use futures::future::join_all;
 use mesh30k_ledger::types::{NodeId, SectorId};
@@ -20,10 +19,8 @@ use super::members;
 use super::registry::LocalRegistry;
 use super::single_flight::SingleFlight;
 use super::voter_groups::VoterGroups;
-use crate::control::{ControlAnswer, ControlRequest, Coordinator, CoordinatorClaim, MeshTransport};
+use crate::control::{Coordinator, CoordinatorClaim, MeshTransport, WhoLeads};
 
-/// Timeout of one request to a hub or a voter.
-const ASK_TIMEOUT: Duration = Duration::from_secs(2);
 /// Maximum number of coordinators requested after one bulletin.
 const LEARNED_MAX: usize = 16;
 
@@ -241,10 +238,7 @@ impl Coordinators {
     }
 
     async fn ask_coordinator(&self, node: NodeId, sector: SectorId) -> bool {
-        let answer = self
-            .post
-            .ask(node, ControlRequest::WhoLeads(sector), ASK_TIMEOUT)
-            .await;
-        matches!(answer, Ok(ControlAnswer::Leads(Some(claim))) if self.on_claim(sector, &claim))
+        let answer = self.post.ask(node, WhoLeads { sector }).await;
+        matches!(answer, Ok(Some(claim)) if self.on_claim(sector, &claim))
     }
 }

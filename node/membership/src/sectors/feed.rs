@@ -10,6 +10,7 @@ use mesh30k_membership_core::lead::{
     ConfirmedFeed, FeedCursor, FeedProgress, HubRotation, SectorFeed, SectorNews,
 };
 use mesh30k_runtime::clock::monotonic;
+use mesh30k_runtime::request::MEMORY_TIME;
 use parking_lot::Mutex;
 use tokio::time::{Instant, sleep, timeout_at};
 
@@ -18,15 +19,11 @@ use super::coordinators::Coordinators;
 use super::hedged::first_success;
 use super::members;
 use super::registry::LocalRegistry;
-use crate::control::{ControlAnswer, ControlRequest, MeshTransport};
+use crate::control::{CoordinatorClaim, FEED_LONG_POLL, MeshTransport, PollFeed};
 
-/// Maximum time for which a hub holds a poll. It is a little longer than the interval between lease
-/// renewals.
-const LONG_POLL: Duration = Duration::from_millis(3_500);
-/// Timeout of a poll. A hub that stalls is replaced before the node's lease ends.
-const POLL_TIMEOUT: Duration = Duration::from_millis(4_750);
-/// Timeout of the first poll of a hub, which the hub answers at once.
-const FIRST_POLL_TIMEOUT: Duration = Duration::from_secs(2);
+/// The time that a hub has for a poll, besides holding it and the round trip. A nearby hub that
+/// stalls is replaced before the node's lease ends.
+const POLL_SLACK: Duration = Duration::from_millis(850);
 /// Maximum time to wait for a second voter's confirmation. A lease has 3 s left when its renewal
 /// arrives.
 const CONFIRM_TIMEOUT: Duration = Duration::from_secs(2);
@@ -105,22 +102,23 @@ impl Feeds {
             return false;
         };
         let term = self.coordinators.get(sector).map_or(0, |known| known.term);
-        let request = ControlRequest::Feed {
+        let request = PollFeed {
             sector,
             term,
             cursor: (!is_first).then(|| feed.cursor()),
         };
-        let asked = Instant::now();
-        let timeout = if is_first {
-            FIRST_POLL_TIMEOUT
+        let service_time = if is_first {
+            MEMORY_TIME
         } else {
-            POLL_TIMEOUT
+            FEED_LONG_POLL + POLL_SLACK
         };
-        let (news, claim) = match post.ask(hub, request, timeout).await {
-            Ok(ControlAnswer::Feed { news, claim }) => (news, claim),
-            other => {
-                let is_silent = asked.elapsed() >= timeout;
-                tracing::debug!(%hub, error = ?other.err(), "sector feed failed; changing hub");
+        let limit = service_time + post.round_trip_timeout(hub);
+        let asked = Instant::now();
+        let (news, claim) = match timeout_at(asked + limit, post.ask(hub, request)).await {
+            Ok(Ok(Some(answer))) => answer,
+            _ => {
+                let is_silent = asked.elapsed() >= service_time;
+                tracing::debug!(%hub, is_silent, "sector feed failed; changing hub");
                 rotation.on_failure(monotonic(), is_silent);
                 if is_silent {
                     hubs.deprioritise(hub);
@@ -134,7 +132,7 @@ impl Feeds {
         } else {
             feed.clone()
         };
-        self.apply_news(sector, &mut next, *news);
+        self.apply_news(sector, &mut next, news);
         if is_first && next.is_behind(feed, self.post.now()) {
             // There is no penalty, because the previous hub may have invented its leases.
             tracing::debug!(%hub, "hub has only expired leases; changing hub");
@@ -236,17 +234,15 @@ impl Feeds {
         let mut report = SectorFeed::new(witness);
         let mut cursor = FeedCursor::WITNESS;
         loop {
-            let request = ControlRequest::Feed {
+            let request = PollFeed {
                 sector,
                 term: u64::MAX,
                 cursor: Some(cursor),
             };
-            let Ok(ControlAnswer::Feed { news, .. }) =
-                self.post.ask(witness, request, CONFIRM_TIMEOUT).await
-            else {
+            let Ok(Some((news, _))) = self.post.ask(witness, request).await else {
                 return false;
             };
-            self.apply_news(sector, &mut report, *news);
+            self.apply_news(sector, &mut report, news);
             let is_confirmed = confirmed
                 .lock()
                 .accept(self.post.now(), polled, Some(&report));
@@ -294,25 +290,18 @@ impl Feeds {
         sector: SectorId,
         term: u64,
         cursor: Option<FeedCursor>,
-    ) -> ControlAnswer {
+    ) -> Option<(SectorNews, Option<CoordinatorClaim>)> {
         let mut changes = self.changes.subscribe_to_feeds();
-        let deadline = Instant::now() + LONG_POLL;
+        let deadline = Instant::now() + FEED_LONG_POLL;
         let mut is_due = false;
         loop {
-            let Some(news) = self.news(host, sector, cursor) else {
-                return ControlAnswer::Refused(format!(
-                    "this node does not replicate sector {sector}; ask its voters"
-                ));
-            };
+            let news = self.news(host, sector, cursor)?;
             let claim = self
                 .coordinators
                 .who_leads(sector)
                 .filter(|claim| claim.coordinator.term > term);
             if is_due || claim.is_some() || news.is_urgent(cursor) {
-                return ControlAnswer::Feed {
-                    news: Box::new(news),
-                    claim,
-                };
+                return Some((news, claim));
             }
             is_due = !matches!(timeout_at(deadline, changes.changed()).await, Ok(Ok(())));
         }

@@ -16,10 +16,10 @@ use super::replica::{Replica, Trust};
 use super::single_flight::SingleFlight;
 use super::voter_groups::VoterGroups;
 use super::{paging, sector_span};
-use crate::control::{ControlAnswer, ControlRequest, MeshTransport};
+use crate::control::{DeltaPage, GetDelta, MeshTransport};
 
-/// Timeout of one request to a voter.
-const ASK_TIMEOUT: Duration = Duration::from_secs(2);
+/// Maximum wait for the refresh of another caller, and for the further pages of a nearby voter.
+const WAIT_MAX: Duration = Duration::from_secs(2);
 /// Cache lifetime (2 s) for a sector that this node does not replicate.
 pub(super) const FRESH_US: i64 = 2_000_000;
 /// Interval for checking whether the refresh of another caller has ended.
@@ -67,7 +67,7 @@ impl Fetcher {
                 tokio::time::sleep(JOIN_INTERVAL).await;
             }
         };
-        tokio::time::timeout(ASK_TIMEOUT, ended).await.ok();
+        tokio::time::timeout(WAIT_MAX, ended).await.ok();
     }
 
     /// Refreshes a sector's replica in the background.
@@ -138,18 +138,14 @@ impl Fetcher {
 
     /// Answers a peer's request for sector updates. A voter answers from its own state, and other
     /// nodes from their replica.
-    pub(crate) fn answer(&self, sector: SectorId, after: FencingToken) -> ControlAnswer {
-        match self.registry.delta(sector, after) {
-            Some(mut delta) => {
-                let has_more = paging::cut(&mut delta);
-                ControlAnswer::Delta {
-                    delta,
-                    has_more,
-                    claim: self.coordinators.claim_of(sector),
-                }
-            }
-            None => ControlAnswer::Refused(format!("this node has no state for sector {sector}")),
-        }
+    pub(crate) fn answer(&self, sector: SectorId, after: FencingToken) -> Option<DeltaPage> {
+        let mut delta = self.registry.delta(sector, after)?;
+        let has_more = paging::cut(&mut delta);
+        Some(DeltaPage {
+            delta,
+            has_more,
+            claim: self.coordinators.claim_of(sector),
+        })
     }
 
     /// Fetches one page of updates, and returns whether more pages follow.
@@ -159,26 +155,12 @@ impl Fetcher {
         sector: SectorId,
         after: FencingToken,
     ) -> Option<(SectorDelta, bool)> {
-        let answer = self
-            .post
-            .ask(node, ControlRequest::Delta { sector, after }, ASK_TIMEOUT)
-            .await;
-        match answer
-            .inspect_err(|error| tracing::debug!(%error, %sector, "failed to fetch sector update"))
-            .ok()?
-        {
-            ControlAnswer::Delta {
-                delta,
-                has_more,
-                claim,
-            } if delta.sector == sector => {
-                if let Some(claim) = claim {
-                    self.coordinators.on_claim(sector, &claim);
-                }
-                Some((delta, has_more))
-            }
-            _ => None,
+        let page = self.post.ask(node, GetDelta { sector, after }).await.ok()?;
+        let page = page.filter(|page| page.delta.sector == sector)?;
+        if let Some(claim) = &page.claim {
+            self.coordinators.on_claim(sector, claim);
         }
+        Some((page.delta, page.has_more))
     }
 
     /// Fetches updates from `node` and returns whether the replica is now up to date.
@@ -200,7 +182,9 @@ impl Fetcher {
                 pages += 1;
             }
         };
-        tokio::time::timeout(ASK_TIMEOUT, rest).await.ok();
+        tokio::time::timeout(WAIT_MAX + self.post.round_trip_timeout(node), rest)
+            .await
+            .ok();
         let _span = sector_span(sector).entered();
         let host_key = |host| self.post.host_key(host);
         let trust = Trust::Checked {

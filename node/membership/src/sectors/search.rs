@@ -25,10 +25,8 @@ use super::registry::LocalRegistry;
 use super::replica::{Replica, Trust};
 use super::search_cache::SearchCache;
 use super::voter_groups::VoterGroups;
-use crate::control::{ControlAnswer, ControlRequest, MeshTransport, SearchAnswer, SearchRequest};
+use crate::control::{FindHosts, FindSectors, GetTotals, MeshTransport};
 
-/// Timeout of one request to a hub.
-const ASK_TIMEOUT: Duration = Duration::from_secs(2);
 /// How long a narrow search waits for the other sectors once one has returned hosts.
 const STRAGGLER_WAIT: Duration = Duration::from_millis(600);
 /// Maximum number of sectors asked concurrently.
@@ -119,9 +117,7 @@ impl HostSearch {
         let ask = |hub| {
             let totals = &totals;
             async move {
-                let Some(SearchAnswer::Totals(answer)) =
-                    self.ask_hub(hub, SearchRequest::Totals).await
-                else {
+                let Ok(answer) = self.post.ask(hub, GetTotals).await else {
                     return false;
                 };
                 !answer.is_empty() && totals.set(answer).is_ok()
@@ -133,32 +129,6 @@ impl HostSearch {
             .unwrap_or_else(|| self.own_totals())
             .into_iter()
             .collect()
-    }
-
-    /// Answers a peer's search request.
-    pub(crate) fn answer(&self, request: SearchRequest) -> ControlAnswer {
-        let answer = match request {
-            SearchRequest::Sectors {
-                search,
-                requester,
-                limit,
-            } => SearchAnswer::Sectors(self.choose_sectors(&search, requester, limit)),
-            SearchRequest::Hosts {
-                sector,
-                search,
-                requester,
-                limit,
-            } => {
-                let Some(delta) = self.matching_hosts(sector, &search, requester, limit) else {
-                    return ControlAnswer::Refused(format!(
-                        "this node has no state for sector {sector}"
-                    ));
-                };
-                SearchAnswer::Hosts(Box::new(delta))
-            }
-            SearchRequest::Totals => SearchAnswer::Totals(self.own_totals()),
-        };
-        ControlAnswer::Search(answer)
     }
 
     async fn sectors_to_ask(&self, search: &Search, breadth: Breadth) -> Vec<SectorId> {
@@ -199,12 +169,12 @@ impl HostSearch {
             let chosen = &chosen;
             let has_answer = &has_answer;
             async move {
-                let request = SearchRequest::Sectors {
+                let request = FindSectors {
                     search: search.clone(),
                     requester,
                     limit,
                 };
-                let Some(SearchAnswer::Sectors(sectors)) = self.ask_hub(hub, request).await else {
+                let Ok(sectors) = self.post.ask(hub, request).await else {
                     return false;
                 };
                 has_answer.get_or_init(|| ());
@@ -253,14 +223,13 @@ impl HostSearch {
             let found = &found;
             let suffices = &suffices;
             async move {
-                let request = SearchRequest::Hosts {
+                let request = FindHosts {
                     sector,
                     search: search.clone(),
                     requester,
                     limit,
                 };
-                let Some(SearchAnswer::Hosts(mut delta)) = self.ask_hub(voter, request).await
-                else {
+                let Ok(Some(mut delta)) = self.post.ask(voter, request).await else {
                     return false;
                 };
                 if delta.sector != sector {
@@ -283,7 +252,7 @@ impl HostSearch {
                     context: self.post.context(),
                     host_key: &host_key,
                 };
-                let Some(view) = self.view_of(*delta, trust) else {
+                let Some(view) = self.view_of(delta, trust) else {
                     return false;
                 };
                 let union = found.as_ref().map(|earlier| Arc::new(earlier.union(&view)));
@@ -318,7 +287,7 @@ impl HostSearch {
     }
 
     /// Returns the heartbeats of up to `limit` matching hosts, as far as they fit in one message.
-    fn matching_hosts(
+    pub(crate) fn matching_hosts(
         &self,
         sector: SectorId,
         search: &Search,
@@ -372,7 +341,12 @@ impl HostSearch {
         })
     }
 
-    fn choose_sectors(&self, search: &Search, requester: NodeId, limit: u32) -> Vec<SectorId> {
+    pub(crate) fn choose_sectors(
+        &self,
+        search: &Search,
+        requester: NodeId,
+        limit: u32,
+    ) -> Vec<SectorId> {
         let own = self
             .post
             .roster()
@@ -387,7 +361,7 @@ impl HostSearch {
         search.choose_sectors(sectors, (requester, own), limit as usize)
     }
 
-    fn own_totals(&self) -> Vec<(SectorId, Summary)> {
+    pub(crate) fn own_totals(&self) -> Vec<(SectorId, Summary)> {
         self.recent_summaries()
             .into_iter()
             .filter_map(|(sector, summary)| Some((sector, summary?.total())))
@@ -403,19 +377,5 @@ impl HostSearch {
             .keys()
             .map(|sector| (*sector, self.coordinators.recent_summary(*sector)))
             .collect()
-    }
-
-    async fn ask_hub(&self, hub: NodeId, request: SearchRequest) -> Option<SearchAnswer> {
-        let answer = self
-            .post
-            .ask(hub, ControlRequest::Search(Box::new(request)), ASK_TIMEOUT)
-            .await;
-        match answer
-            .inspect_err(|error| tracing::debug!(%error, "search request failed"))
-            .ok()?
-        {
-            ControlAnswer::Search(answer) => Some(answer),
-            _ => None,
-        }
     }
 }

@@ -21,7 +21,7 @@ use super::members;
 use super::registry::LocalRegistry;
 use super::store::SliStore;
 use super::voter_groups::VoterGroups;
-use crate::control::{ControlAnswer, ControlRequest, MeshTransport};
+use crate::control::{GetSlis, MeshTransport};
 use crate::health::HealthHandle;
 
 const SAMPLE_INTERVAL: Duration = Duration::from_secs(5);
@@ -36,8 +36,6 @@ const DAILY_INTERVAL: Duration = Duration::from_secs(600);
 /// traffic.
 const ORDINARY_SLOWDOWN: u8 = 20;
 const CONCURRENT_REQUESTS_MAX: usize = 16;
-/// Timeout for a request to one voter.
-const ASK_TIMEOUT: Duration = Duration::from_secs(2);
 const GATHER_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// Samples the SLIs of the sectors that this node coordinates, and collects those that other voters
@@ -259,11 +257,7 @@ impl SliCollector {
         if voter == self.post.me() {
             return Some(self.store.excerpt(sector, self.post.now(), window));
         }
-        let question = ControlRequest::Slis { sector, window };
-        match self.post.ask(voter, question, ASK_TIMEOUT).await.ok()? {
-            ControlAnswer::Slis(excerpt) => Some(*excerpt),
-            _ => None,
-        }
+        self.post.ask(voter, GetSlis { sector, window }).await.ok()
     }
 }
 

@@ -1,17 +1,18 @@
 //! Messages on the model lane.
 
+use std::time::Duration;
+
 use borsh::{BorshDeserialize, BorshSerialize};
 use mesh30k_ledger::features::escrow::TaskReceipt;
 use mesh30k_ledger::types::{AgentId, Hash, Height, Purpose, TxId, Uftns};
-use mesh30k_runtime::lanes;
+use mesh30k_runtime::request::DISK_TIME;
+use mesh30k_runtime::{lanes, requests};
 use mesh30k_tasks_core::attached::Usage;
 use mesh30k_tasks_core::models::{Endpoint, Head, Load, ModelInfo};
 use mesh30k_types::agent_name::AgentName;
 use mesh30k_types::failure::Failure;
 
-/// Maximum size of a request or response, in bytes.
-pub(super) const MESSAGE_BYTES_MAX: usize = lanes::MODEL.max_body_bytes();
-/// Maximum number of agents in one [`Subject::Agents`]. It keeps the response below 256 KiB.
+/// Maximum number of agents in one [`DescribeAgents`]. It keeps the response below 256 KiB.
 pub(super) const DESCRIBED_MAX: usize = 48;
 
 /// Identifies one call among a requester's calls to a host.
@@ -24,32 +25,31 @@ pub(super) struct Terms {
     pub(super) rate: Uftns,
 }
 
-#[derive(Clone, Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize)]
-pub(super) enum Request {
-    /// Asks for details of agents that the sender may call.
-    Describe(Subject),
-    /// Starts a call, and reads its first batch. If the request is incomplete, the response is
-    /// `Accepted` instead.
-    Open(Open, Read),
-    Read(Read),
-    /// Ends a call, and stops its generation.
-    Close(CallId),
-    /// Asks for a receipt for at most this many of the tokens that the sender owes.
-    Bill {
-        terms: Terms,
-        tokens_max: u64,
-    },
-    /// Names the transaction that paid the last receipt.
-    Paid {
-        terms: Terms,
-        release: TxId,
-    },
-    /// Sends the next piece of a call's request. It may be repeated.
-    Upload {
-        id: CallId,
-        offset: u32,
-        piece: Vec<u8>,
-    },
+/// The service time of a call's messages. The host holds a read for a second, and a model may use
+/// all its cores.
+pub(super) const READ_TIME: Duration = Duration::from_secs(4);
+
+pub(super) type Refusable<T> = Result<T, Failure>;
+
+requests! {
+    pub(super) enum ModelRequest on lanes::MODEL {
+        /// Asks for the models that the sender may call.
+        DescribeModels -> Refusable<Vec<Served>>;
+        /// Starts a call, and reads its first batch if the request is complete.
+        Start { open: Open, read: Read } -> Refusable<Option<Batch>>, within READ_TIME;
+        Read(Read) -> Refusable<Batch>, within READ_TIME;
+        /// Ends a call, and stops its generation. The answer is its final charge.
+        Close { id: CallId } -> Refusable<(Usage, Consumption)>, within READ_TIME;
+        /// Asks for a receipt for at most this many of the tokens that the sender owes, if any.
+        GetReceipt { terms: Terms, tokens_max: u64 } -> Refusable<Option<Box<TaskReceipt>>>,
+            within DISK_TIME;
+        /// Names the transaction that paid the last receipt. The host waits for its block.
+        Paid { terms: Terms, release: TxId } -> Refusable<()>, within DISK_TIME;
+        /// Sends the next piece of a call's request. It may be repeated.
+        Piece { id: CallId, offset: u32, piece: Vec<u8> } -> Refusable<()>, within READ_TIME;
+        /// The answer for an agent is `None` if it is gone, or if the sender may not call it.
+        DescribeAgents { agents: Vec<AgentId> } -> Refusable<Vec<Option<Described>>>;
+    }
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize)]
@@ -90,20 +90,6 @@ pub(super) struct Read {
     pub(super) tokens_max: u32,
 }
 
-#[derive(Clone, Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize)]
-pub(super) enum Response {
-    Models(Vec<Served>),
-    /// One entry for each requested agent. It is `None` if the agent is gone, or if the sender may
-    /// not call it.
-    Agents(Vec<Option<Described>>),
-    Batch(Batch),
-    /// The final charge of a call.
-    Closed(Usage, Consumption),
-    /// `None` if the sender owes nothing.
-    Receipt(Option<Box<TaskReceipt>>),
-    Accepted,
-}
-
 /// The next part of an answer. It is empty if nothing was ready in time.
 #[derive(Clone, Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize)]
 pub(super) struct Batch {
@@ -140,13 +126,6 @@ pub(super) struct Completed {
     pub(super) wall_us: u64,
     /// The owner's checks that failed without blocking the answer.
     pub(super) flags: Vec<String>,
-}
-
-/// What a host is asked to describe.
-#[derive(Clone, Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize)]
-pub(super) enum Subject {
-    Models,
-    Agents(Vec<AgentId>),
 }
 
 /// What an owner says about an agent. The receiver validates the texts.

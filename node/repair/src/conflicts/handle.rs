@@ -2,9 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::time::Duration;
 
-use futures::future::BoxFuture;
 use futures::{StreamExt as _, stream};
 use mesh30k_api::conflicts::{ConflictList, ConflictRow};
 use mesh30k_arrival::ArrivalHandle;
@@ -16,19 +14,16 @@ use mesh30k_membership::sectors::voters;
 use mesh30k_membership_core::conflict::{
     Case, ConflictCounts, ConflictId, ConflictRecord, HandoverTally, ResolveCommand,
 };
-use mesh30k_runtime::lanes;
 use mesh30k_runtime::raft::RaftRuntime;
+use mesh30k_runtime::request::Request;
 use mesh30k_tasks::TaskHandle;
 use mesh30k_types::command::SignedCommand;
 use parking_lot::Mutex;
-use tracing::Instrument as _;
 
-use super::wire::{Answer, CaseFilter, ConflictError, Request, SectorRequest};
+use super::wire::{
+    CaseFilter, Chain, ConflictError, ConflictRequest, List, Refusable, Reload, Resolve, Show,
+};
 
-/// Timeout for a request to a host. Coordinators get longer, because they may have to query hosts
-/// and their Raft group.
-const HOST_TIMEOUT: Duration = Duration::from_secs(4);
-const COORDINATOR_TIMEOUT: Duration = Duration::from_secs(10);
 /// Maximum number of nodes queried concurrently.
 pub(super) const CONCURRENT_REQUESTS_MAX: usize = 16;
 
@@ -72,7 +67,7 @@ impl ConflictHandle {
         let ask = |sector| async move {
             (
                 sector,
-                self.ask_sector(sector, SectorRequest::List(filter)).await,
+                self.ask_sector(sector, List { sector, filter }).await,
             )
         };
         let mut answers = stream::iter(sectors)
@@ -81,7 +76,7 @@ impl ConflictHandle {
         let mut list = ConflictList::default();
         while let Some((sector, answer)) = answers.next().await {
             match answer {
-                Ok(Answer::Cases { matching, first }) => {
+                Ok((matching, first)) => {
                     list.matching = list.matching.saturating_add(matching);
                     list.conflicts
                         .extend(first.into_iter().map(|case| ConflictRow { sector, case }));
@@ -104,8 +99,8 @@ impl ConflictHandle {
     /// # Errors
     /// Returns [`ConflictError`] if the case does not exist or the coordinator is unreachable.
     pub async fn show(&self, id: ConflictId) -> Result<Case, ConflictError> {
-        self.ask_case(id.sector, SectorRequest::Show(id.number))
-            .await
+        let ConflictId { sector, number } = id;
+        self.ask_sector(sector, Show { sector, number }).await
     }
 
     /// Logs an operator's resolution and returns the updated case.
@@ -117,8 +112,8 @@ impl ConflictHandle {
         &self,
         signed: SignedCommand<ResolveCommand>,
     ) -> Result<Case, ConflictError> {
-        self.ask_case(signed.order.conflict.sector, SectorRequest::Resolve(signed))
-            .await
+        let sector = signed.order.conflict.sector;
+        self.ask_sector(sector, Resolve { sector, signed }).await
     }
 
     /// Fetches the page of a sector's conflict log that follows record `after`.
@@ -130,13 +125,7 @@ impl ConflictHandle {
         sector: SectorId,
         after: u64,
     ) -> Result<Vec<ConflictRecord>, ConflictError> {
-        match self
-            .ask_sector(sector, SectorRequest::Chain { after })
-            .await?
-        {
-            Answer::Chain(records) => Ok(records),
-            _ => Err(ConflictError::Unexpected),
-        }
+        self.ask_sector(sector, Chain { sector, after }).await
     }
 
     /// Tells a quarantined agent to reload its context, and releases the agent if its context hash
@@ -148,33 +137,17 @@ impl ConflictHandle {
     /// # Errors
     /// Returns [`ConflictError`] if the agent does not exist or its coordinator is unreachable.
     pub async fn reload(&self, agent: AgentId) -> Result<bool, ConflictError> {
-        match self
-            .ask_sector(self.sector_of(agent)?, SectorRequest::Reload(agent))
-            .await?
-        {
-            Answer::Reloaded { is_free } => Ok(is_free),
-            _ => Err(ConflictError::Unexpected),
-        }
-    }
-
-    async fn ask_case(
-        &self,
-        sector: SectorId,
-        request: SectorRequest,
-    ) -> Result<Case, ConflictError> {
-        match self.ask_sector(sector, request).await? {
-            Answer::Case(case) => Ok(*case),
-            _ => Err(ConflictError::Unexpected),
-        }
+        let sector = self.sector_of(agent)?;
+        self.ask_sector(sector, Reload { sector, agent }).await
     }
 
     /// Sends a request to the sector's coordinator. If the coordinator is unknown, tries each voter
     /// in turn.
-    pub(super) async fn ask_sector(
+    pub(super) async fn ask_sector<T>(
         &self,
         sector: SectorId,
-        request: SectorRequest,
-    ) -> Result<Answer, ConflictError> {
+        request: impl Request<ConflictRequest, Answer = Refusable<T>> + Clone,
+    ) -> Refusable<T> {
         let known = self
             .mesh
             .sectors()
@@ -184,9 +157,7 @@ impl ConflictHandle {
             .map(|coordinator| vec![coordinator.node]);
         let mut answer = Err(ConflictError::NoSector(sector));
         for node in known.unwrap_or_else(|| voters(&self.mesh.roster(), sector).to_vec()) {
-            answer = self
-                .ask(node, Request::Sector(sector, request.clone()))
-                .await;
+            answer = self.ask(node, request.clone()).await;
             if !matches!(
                 answer,
                 Err(ConflictError::NoCoordinator(_) | ConflictError::Unanswered { .. })
@@ -197,57 +168,21 @@ impl ConflictHandle {
         answer
     }
 
-    /// Sends a request to a node, which may be this one. The future is boxed because handling a
-    /// request can recurse.
-    pub(super) fn ask(
-        &self,
-        node: NodeId,
-        request: Request,
-    ) -> BoxFuture<'_, Result<Answer, ConflictError>> {
-        Box::pin(async move {
-            if node == self.mesh.me() {
-                return self.answer(node, request).await;
-            }
-            let post = self.mesh.post();
-            let unanswered = |reason: String| ConflictError::Unanswered { node, reason };
-            let peer = self
-                .mesh
-                .roster()
-                .peer_of(node)
-                .ok_or_else(|| unanswered("the node is not registered on the ledger".into()))?;
-            let timeout = if matches!(request, Request::Sector(..)) {
-                COORDINATOR_TIMEOUT
-            } else {
-                HOST_TIMEOUT
-            };
-            let body = post
-                .encode_exchange(&request)
-                .ok_or_else(|| unanswered("the request is too large".into()))?;
-            let bytes = post
-                .control()
-                .request(peer, lanes::CONFLICT, body, timeout)
-                .await;
-            let bytes = bytes.map_err(|error| unanswered(error.to_string()))?;
-            post.decode_as(&bytes)
-                .unwrap_or(Err(ConflictError::Unexpected))
-        })
-    }
-
-    pub(super) async fn answer(
-        &self,
-        from: NodeId,
-        request: Request,
-    ) -> Result<Answer, ConflictError> {
-        match request {
-            Request::Challenge(challenge) => self.on_challenge(from, &challenge),
-            Request::Sector(sector, request) => {
-                let span = tracing::debug_span!("sector", id = %sector);
-                self.log_writer(sector)?
-                    .answer(from, request)
-                    .instrument(span)
-                    .await
-            }
+    /// Sends a request to a node, which may be this one.
+    pub(super) async fn ask<T, R>(&self, node: NodeId, request: R) -> Refusable<T>
+    where
+        R: Request<ConflictRequest, Answer = Refusable<T>>,
+    {
+        if node == self.mesh.me() {
+            let answer = self.answer(node, request.into()).await?;
+            return R::decode_answer(&answer).map_err(ConflictError::refused)?;
         }
+
+        let answer = self.mesh.post().ask(node, request).await;
+        answer.map_err(|error| ConflictError::Unanswered {
+            node,
+            reason: error.to_string(),
+        })?
     }
 
     pub(super) fn sector_of(&self, agent: AgentId) -> Result<SectorId, ConflictError> {

@@ -18,7 +18,7 @@ use mesh30k_runtime::supervise::spawn_blocking;
 use mesh30k_runtime::{clock, private_file, shared_tick};
 
 use super::handle::ConflictHandle;
-use super::wire::{Answer, ConflictError, PAGE_MAX, SectorRequest};
+use super::wire::{ConflictError, Inherit, PAGE_MAX};
 
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// Time after which a voter repeats the records that the coordinator has not accepted.
@@ -133,13 +133,12 @@ impl Handover {
         let pending = self.copy.pending(generation);
         let mut unconfirmed = Vec::new();
         for page in pending.chunks(RECORDS_PER_REQUEST) {
-            let request = SectorRequest::Inherit {
+            let request = Inherit {
+                sector,
                 generation,
                 history: page.to_vec(),
             };
-            let Answer::Inherited(logged) = hub.ask_sector(sector, request).await? else {
-                return Err(ConflictError::Unexpected);
-            };
+            let logged = hub.ask_sector(sector, request).await?;
             let refused = page.iter().zip(logged).filter(|(_, is_logged)| !is_logged);
             unconfirmed.extend(refused.map(|(case, _)| case.clone()));
         }

@@ -3,17 +3,17 @@
 use mesh30k_api::harness::Fault;
 use mesh30k_ledger::types::{AgentId, Hash, NodeId};
 use mesh30k_membership::sectors::voters;
-use mesh30k_membership_core::conflict::ChallengeResponse;
+use mesh30k_membership_core::conflict::{ChallengeResponse, SignedChallengeResponse};
 
 use super::handle::ConflictHandle;
-use super::wire::{Answer, BATCH_MAX, Challenge, ConflictError};
+use super::wire::{BATCH_MAX, Challenge, ConflictError};
 
 impl ConflictHandle {
     pub(super) fn on_challenge(
         &self,
         from: NodeId,
         challenge: &Challenge,
-    ) -> Result<Answer, ConflictError> {
+    ) -> Result<Vec<SignedChallengeResponse>, ConflictError> {
         let roster = self.mesh.roster();
         let post = self.mesh.post();
         let harness = self.arrival.harness();
@@ -44,8 +44,6 @@ impl ConflictHandle {
             }
             .sign(post.context(), &post.key())
         };
-        Ok(Answer::ChallengeResponses(
-            agents.into_iter().map(testify).collect(),
-        ))
+        Ok(agents.into_iter().map(testify).collect())
     }
 }

@@ -3,6 +3,7 @@
 
 use std::time::Duration;
 
+use futures::future::BoxFuture;
 use mesh30k_api::event_log::ChangeKind;
 use mesh30k_arrival_core::event::ConflictKind;
 use mesh30k_ledger::query;
@@ -14,10 +15,15 @@ use mesh30k_membership_core::conflict::{
     Resolution, ResolveCommand, Rule, Suspicion, URGENT,
 };
 use mesh30k_membership_core::lead::SectorEntry;
+use mesh30k_runtime::request::Request as _;
 use mesh30k_types::command::SignedCommand;
+use tracing::Instrument as _;
 
 use super::handle::ConflictHandle;
-use super::wire::{Answer, BATCH_MAX, CaseFilter, ConflictError, PAGE_MAX, SectorRequest};
+use super::wire::{
+    BATCH_MAX, CaseFilter, Chain, Challenge, ConflictError, ConflictRequest, Inherit, List,
+    PAGE_MAX, Refusable, Reload, Report, Resolve, Show,
+};
 
 /// After this timeout the outcome of a proposal is unknown, and the requester retries.
 const COMMIT_TIMEOUT: Duration = Duration::from_secs(5);
@@ -55,42 +61,64 @@ impl ConflictHandle {
             .commit(SectorEntry::Conflicts(conflicts))
             .await
     }
+
+    /// Returns the encoded answer to a request. The future is boxed because a request can cause
+    /// another.
+    pub(super) fn answer(
+        &self,
+        from: NodeId,
+        request: ConflictRequest,
+    ) -> BoxFuture<'_, Refusable<Vec<u8>>> {
+        Box::pin(async move {
+            let answer = match request {
+                ConflictRequest::Challenge(challenge) => {
+                    Challenge::answer(&Ok(self.on_challenge(from, &challenge)?))
+                }
+                ConflictRequest::Report { sector, suspicions } => {
+                    let span = tracing::debug_span!("sector", id = %sector);
+                    let writer = self.log_writer(sector)?;
+                    writer.take(from, suspicions).instrument(span).await?;
+                    Report::answer(&Ok(()))
+                }
+                ConflictRequest::List { sector, filter } => {
+                    List::answer(&Ok(self.log_writer(sector)?.read(|log| list(log, filter))))
+                }
+                ConflictRequest::Show { sector, number } => {
+                    Show::answer(&Ok(self.log_writer(sector)?.case(number)?))
+                }
+                ConflictRequest::Chain { sector, after } => {
+                    let writer = self.log_writer(sector)?;
+                    let page =
+                        writer.read(|log| log.chain(after).take(PAGE_MAX).cloned().collect());
+                    Chain::answer(&Ok(page))
+                }
+                ConflictRequest::Resolve { sector, signed } => {
+                    Resolve::answer(&Ok(self.log_writer(sector)?.resolve(signed).await?))
+                }
+                ConflictRequest::Inherit {
+                    sector,
+                    generation,
+                    history,
+                } => {
+                    let writer = self.log_writer(sector)?;
+                    writer.inherit(from, generation, &history).await?;
+                    let logged =
+                        writer.read(|log| history.iter().map(|it| log.covers(it)).collect());
+                    Inherit::answer(&Ok(logged))
+                }
+                ConflictRequest::Reload { sector, agent } => {
+                    let writer = self.log_writer(sector)?;
+                    writer.reload(Some(agent)).await?;
+                    let is_free = writer.read(|log| !log.quarantine().agents.contains(&agent));
+                    Reload::answer(&Ok(is_free))
+                }
+            };
+            Ok(answer.into())
+        })
+    }
 }
 
 impl LogWriter<'_> {
-    pub(super) async fn answer(
-        &self,
-        from: NodeId,
-        request: SectorRequest,
-    ) -> Result<Answer, ConflictError> {
-        Ok(match request {
-            SectorRequest::Report(suspicions) => {
-                self.take(from, suspicions).await.map(|()| Answer::Taken)?
-            }
-            SectorRequest::List(filter) => self.read(|log| list(log, filter)),
-            SectorRequest::Show(number) => Answer::Case(Box::new(self.case(number)?)),
-            SectorRequest::Chain { after } => {
-                Answer::Chain(self.read(|log| log.chain(after).take(PAGE_MAX).cloned().collect()))
-            }
-            SectorRequest::Resolve(signed) => Answer::Case(Box::new(self.resolve(signed).await?)),
-            SectorRequest::Inherit {
-                generation,
-                history,
-            } => {
-                self.inherit(from, generation, &history).await?;
-                Answer::Inherited(
-                    self.read(|log| history.iter().map(|case| log.covers(case)).collect()),
-                )
-            }
-            SectorRequest::Reload(agent) => {
-                self.reload(Some(agent)).await?;
-                Answer::Reloaded {
-                    is_free: self.read(|log| !log.quarantine().agents.contains(&agent)),
-                }
-            }
-        })
-    }
-
     async fn take(
         &self,
         reporter: NodeId,
@@ -304,19 +332,13 @@ impl LogWriter<'_> {
     }
 }
 
-fn list(log: &ConflictLog, CaseFilter { all, agent, limit }: CaseFilter) -> Answer {
+fn list(log: &ConflictLog, CaseFilter { all, agent, limit }: CaseFilter) -> (u64, Vec<Case>) {
     let is_wanted = |case: &&Case| {
         (all || !case.is_closed()) && agent.is_none_or(|agent| agent == case.conflict.agent)
     };
     let mut cases: Vec<&Case> = log.cases().filter(is_wanted).collect();
     cases.sort_by_cached_key(|case| case.rank());
     let matching = cases.len() as u64;
-    Answer::Cases {
-        matching,
-        first: cases
-            .into_iter()
-            .take(PAGE_MAX.min(limit.into()))
-            .cloned()
-            .collect(),
-    }
+    let first = cases.into_iter().take(PAGE_MAX.min(limit.into()));
+    (matching, first.cloned().collect())
 }

@@ -8,7 +8,7 @@ use mesh30k_membership_core::conflict::{ReportKind, Suspicion};
 use tracing::Instrument as _;
 
 use super::handle::{CONCURRENT_REQUESTS_MAX, ConflictHandle};
-use super::wire::SectorRequest;
+use super::wire::Report;
 
 impl ConflictHandle {
     /// Sends the queued suspicions. Unacknowledged suspicions are queued again.
@@ -40,7 +40,13 @@ impl ConflictHandle {
         for batch in suspicions.chunks(kind.max_suspicions()) {
             if is_heard
                 && let Err(error) = self
-                    .ask_sector(sector, SectorRequest::Report(batch.to_vec()))
+                    .ask_sector(
+                        sector,
+                        Report {
+                            sector,
+                            suspicions: batch.to_vec(),
+                        },
+                    )
                     .await
             {
                 tracing::debug!(

@@ -10,6 +10,7 @@ use mesh30k_api::event_log::ChangeKind;
 use mesh30k_arrival::ArrivalHandle;
 use mesh30k_chain::LedgerReader;
 use mesh30k_consensus::raft::GroupSet;
+use mesh30k_ledger::codec::encode;
 use mesh30k_ledger::types::{AgentId, Scope, SectorId};
 use mesh30k_membership::mesh::MeshHandle;
 use mesh30k_membership_core::conflict::ReportKind;
@@ -24,7 +25,7 @@ use tracing::Instrument as _;
 
 use super::handle::ConflictHandle;
 use super::handover;
-use super::wire::{Request, SectorRequest};
+use super::wire::ConflictRequest;
 
 const REVIEW_EVERY: Duration = Duration::from_secs(5);
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
@@ -81,13 +82,13 @@ async fn every<F: Future<Output = ()>>(period: Duration, work: impl Fn() -> F) {
 
 async fn serve(hub: &ConflictHandle, inbox: &mut Inbox) {
     while let Some(mut inbound) = hub.ledger.recv_from_members(inbox).await {
-        let Some(request) = hub.mesh.post().decode_inbound::<Request>(&mut inbound) else {
+        let Some(request) = hub.mesh.post().decode_inbound(&mut inbound) else {
             continue;
         };
         let rule = match &request {
-            Ok(Request::Challenge(_)) => &access::CONFLICT_CHALLENGE,
-            Ok(Request::Sector(_, SectorRequest::Report(_))) | Err(_) => &access::CONFLICT_REPORT,
-            Ok(Request::Sector(..)) => &access::CONFLICT_LOG,
+            Ok(ConflictRequest::Challenge(_)) => &access::CONFLICT_CHALLENGE,
+            Ok(ConflictRequest::Report { .. }) | Err(_) => &access::CONFLICT_REPORT,
+            Ok(_) => &access::CONFLICT_LOG,
         };
         let admitted = inbound.admit(&rule.quota);
         let Inbound {
@@ -106,14 +107,11 @@ async fn serve(hub: &ConflictHandle, inbox: &mut Inbox) {
             (Ok(pass), Ok(request), Some(from)) => {
                 let hub = hub.clone();
                 let respond = async move {
-                    let answer = hub.answer(from, request).await;
-                    if let Err(error) = &answer {
+                    let answer = hub.answer(from, request).await.unwrap_or_else(|error| {
                         tracing::debug!(node = %from, reason = error.excerpt(), "refused a conflict request");
-                    }
-                    match hub.mesh.post().encode_exchange(&answer) {
-                        Some(bytes) => reply.send(bytes),
-                        None => reply.refuse("the response is too large for one message"),
-                    }
+                        encode(&Err::<(), _>(error))
+                    });
+                    hub.mesh.post().reply(reply, answer);
                     drop(pass);
                 };
                 spawn("conflict", respond.instrument(span));

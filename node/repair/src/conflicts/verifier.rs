@@ -13,7 +13,7 @@ use mesh30k_membership_core::conflict::{
 use mesh30k_runtime::clock::monotonic_us;
 
 use super::handle::ConflictHandle;
-use super::wire::{Answer, BATCH_MAX, Challenge, ConflictError, Request};
+use super::wire::{BATCH_MAX, Challenge, ConflictError};
 
 /// Cooldown after a re-execution, as a multiple of its run time. The reporter cannot trigger
 /// another re-execution during the cooldown. This limits each reporter to 10 % of a CPU core.
@@ -155,12 +155,11 @@ impl ConflictHandle {
         challenge: Challenge,
     ) -> Vec<SignedChallengeResponse> {
         let post = self.mesh.post();
-        let answer = self.ask(host, Request::Challenge(challenge.clone())).await;
+        let answer = self.ask(host, challenge.clone()).await;
         if let Err(error) = &answer {
             tracing::debug!(node = %host, reason = error.excerpt(), "a host did not answer a challenge");
         }
-        let (Ok(Answer::ChallengeResponses(answers)), Some(key)) = (answer, post.host_key(host))
-        else {
+        let (Ok(answers), Some(key)) = (answer, post.host_key(host)) else {
             return Vec::new();
         };
         let counts = |signed: &SignedChallengeResponse| {

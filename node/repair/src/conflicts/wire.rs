@@ -1,6 +1,7 @@
 //! Messages on the "conflict" lane, sent in envelopes. New enum variants must be appended.
 
 use std::collections::BTreeSet;
+use std::time::Duration;
 
 use borsh::{BorshDeserialize, BorshSerialize};
 use mesh30k_ledger::types::{AgentId, Hash, NodeId, SectorId};
@@ -8,6 +9,8 @@ use mesh30k_membership_core::conflict::{
     Case, ConflictId, ConflictRecord, ReportKind, ResolveCommand, SignedChallengeResponse,
     Suspicion,
 };
+use mesh30k_runtime::request::DISK_TIME;
+use mesh30k_runtime::{lanes, requests};
 use mesh30k_types::command::SignedCommand;
 
 /// Maximum number of cases or records per response. This keeps a response under 800 KiB.
@@ -15,13 +18,31 @@ pub const PAGE_MAX: usize = 1_000;
 /// Maximum number of suspicions per report and of agents per challenge.
 pub(super) const BATCH_MAX: usize = ReportKind::Batch.max_suspicions();
 
-#[derive(Clone, Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize)]
-pub(super) enum Request {
-    /// Sent by a coordinator to a host. The host signs the digest of `input` and the context hash
-    /// of each agent.
-    Challenge(Challenge),
-    /// Sent to the coordinator of a sector.
-    Sector(SectorId, SectorRequest),
+/// The service time of a coordinator that may query hosts and then commit an entry.
+const WRITE_TIME: Duration = Duration::from_secs(20);
+
+pub(super) type Refusable<T> = Result<T, ConflictError>;
+
+requests! {
+    /// A request to the coordinator of a sector, or its challenge to a host. A write is answered
+    /// after its commit.
+    pub(super) enum ConflictRequest on lanes::CONFLICT {
+        /// The host signs the digest of `input` and the context hash of each agent.
+        Challenge(Challenge) -> Refusable<Vec<SignedChallengeResponse>>, within DISK_TIME;
+        Report { sector: SectorId, suspicions: Vec<Suspicion> } -> Refusable<()>, within WRITE_TIME;
+        /// The answer has the number of matching cases, and the first of them.
+        List { sector: SectorId, filter: CaseFilter } -> Refusable<(u64, Vec<Case>)>;
+        Show { sector: SectorId, number: u64 } -> Refusable<Case>;
+        Chain { sector: SectorId, after: u64 } -> Refusable<Vec<ConflictRecord>>;
+        Resolve { sector: SectorId, signed: SignedCommand<ResolveCommand> } -> Refusable<Case>,
+            within WRITE_TIME;
+        /// The answer is whether the agent has left quarantine.
+        Reload { sector: SectorId, agent: AgentId } -> Refusable<bool>, within WRITE_TIME;
+        /// A voter hands over a part of an earlier generation's log. The answer is whether the log
+        /// now has each record.
+        Inherit { sector: SectorId, generation: u32, history: Vec<Case> } -> Refusable<Vec<bool>>,
+            within WRITE_TIME;
+    }
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize)]
@@ -32,25 +53,6 @@ pub(super) struct Challenge {
     pub(super) reloads: bool,
 }
 
-#[derive(Clone, Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize)]
-pub(super) enum SectorRequest {
-    /// Reports suspicions. The response is sent after any resulting conflicts are committed.
-    Report(Vec<Suspicion>),
-    List(CaseFilter),
-    Show(u64),
-    Chain {
-        after: u64,
-    },
-    Resolve(SignedCommand<ResolveCommand>),
-    Reload(AgentId),
-    /// A voter hands over a part of an earlier generation's log. The response is sent after it is
-    /// committed.
-    Inherit {
-        generation: u32,
-        history: Vec<Case>,
-    },
-}
-
 /// A filter for listing cases.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize)]
 pub struct CaseFilter {
@@ -58,23 +60,6 @@ pub struct CaseFilter {
     pub all: bool,
     pub agent: Option<AgentId>,
     pub limit: u16,
-}
-
-#[derive(Clone, Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize)]
-pub(super) enum Answer {
-    ChallengeResponses(Vec<SignedChallengeResponse>),
-    Taken,
-    Cases {
-        matching: u64,
-        first: Vec<Case>,
-    },
-    Case(Box<Case>),
-    Chain(Vec<ConflictRecord>),
-    Reloaded {
-        is_free: bool,
-    },
-    /// Whether the log now has each record of the request.
-    Inherited(Vec<bool>),
 }
 
 /// An error from a conflict request.
@@ -92,8 +77,7 @@ pub enum ConflictError {
     NoCoordinator(SectorId),
     #[error("node {node} did not respond: {reason}")]
     Unanswered { node: NodeId, reason: String },
-    #[error("a node sent an unexpected response")]
-    Unexpected,
+
     #[error("{0}")]
     Refused(String),
 }

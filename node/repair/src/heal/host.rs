@@ -13,6 +13,7 @@ use mesh30k_ledger::types::{AgentId, Scope, TimeMs};
 use mesh30k_membership::mesh_ledger::MeshLedger as _;
 use mesh30k_p2p::Inbox;
 use mesh30k_runtime::inbound::decode;
+use mesh30k_runtime::request::Request as _;
 use mesh30k_runtime::{access, shared_tick, supervise};
 use mesh30k_tasks::attached::{Absence, Repair, Replicator};
 use mesh30k_tasks::checkpoints::WaitFor;
@@ -20,7 +21,7 @@ use mesh30k_types::command::{OperatorCommandError, ReplayGuard};
 use tokio::sync::Mutex;
 use tokio::time::{sleep, timeout};
 
-use super::wire::Request;
+use super::wire::{HealRequest, Order};
 
 /// Time to wait for a restarted program to poll for work.
 const START_TIMEOUT: Duration = Duration::from_secs(5);
@@ -59,8 +60,8 @@ impl Healer {
 
     /// Verifies a heal command and rejects replays. Each node does this itself, regardless of which
     /// node forwarded the command.
-    pub fn admit(&self, request: &Request) -> Result<(), HealRefusal> {
-        let Request::Order(signed) = request else {
+    pub fn admit(&self, request: &HealRequest) -> Result<(), HealRefusal> {
+        let HealRequest::Order { signed } = request else {
             return Ok(());
         };
         let operators = self.replicator.ledger.operators()?;
@@ -83,7 +84,7 @@ impl Healer {
             .recv_from_members(inbox)
             .await
         {
-            let Some(request) = decode::<Request>(&mut inbound) else {
+            let Some(request) = decode::<HealRequest>(&mut inbound) else {
                 continue;
             };
             let Some(reply) = inbound.reply.take() else {
@@ -101,7 +102,7 @@ impl Healer {
                 Ok((healer, pass)) => drop(supervise::spawn("heal-host", async move {
                     let steps = healer.repair_hosted(&request).await;
                     drop(pass);
-                    reply.send(postcard::to_stdvec(&steps).unwrap_or_default().into());
+                    reply.send(Order::answer(&steps));
                 })),
                 Err(reason) => {
                     let span = tracing::debug_span!("peer", peer = %inbound.peer);
@@ -159,7 +160,7 @@ impl Healer {
         }
     }
 
-    pub(super) async fn repair_hosted(&self, request: &Request) -> Vec<HealStep> {
+    pub(super) async fn repair_hosted(&self, request: &HealRequest) -> Vec<HealStep> {
         let mut agents = self.replicator.agents();
         let is_dry = request.is_dry();
         let mut steps = Vec::new();
@@ -184,7 +185,7 @@ impl Healer {
         steps
     }
 
-    async fn restore(&self, agent: AgentId, request: &Request) -> HealStep {
+    async fn restore(&self, agent: AgentId, request: &HealRequest) -> HealStep {
         let step = |outcome, detail: &str| {
             HealStep::new(HealAction::Checkpoint, Scope::Agent(agent), outcome, detail)
         };

@@ -29,7 +29,7 @@ use tokio_util::sync::CancellationToken;
 
 pub use self::host::Healer;
 pub use self::run::HealRun;
-pub use self::wire::Request;
+pub use self::wire::{DryRun, HealRequest, Order};
 use mesh30k_membership::mesh::MeshHandle;
 use mesh30k_tasks::attached::{Attached, Replicator};
 use mesh30k_tasks::checkpoints::{REPLICA_DIR, ReplicaStore};

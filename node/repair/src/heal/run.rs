@@ -10,26 +10,22 @@ use std::time::Duration;
 use futures::future::join_all;
 use mesh30k_api::event_log::ChangeKind;
 use mesh30k_api::heal::{HealAction, HealOutcome, HealReport, HealStep, is_within};
-use mesh30k_ledger::codec::encode;
 use mesh30k_ledger::features::topology::AgentRecord;
 use mesh30k_ledger::types::{AgentId, Capabilities, NodeId, Scope};
 use mesh30k_membership::mesh::MeshHandle;
 use mesh30k_membership_core::agent_state::AgentState;
 use mesh30k_p2p::RequestError;
-use mesh30k_runtime::lanes;
+use mesh30k_runtime::request::{Request, call};
 use mesh30k_tasks::attached::one_line;
 use tokio::time::{sleep, timeout};
 
 use super::Healer;
-use super::wire::Request;
+use super::wire::{DryRun, HealRequest, Order};
 use crate::conflicts::ConflictHandle;
 
 /// Maximum number of hosts queried per command, because a node has a limited number of connections.
 const HOSTS_MAX: usize = 48;
 const CONTEXTS_MAX: usize = 64;
-/// Timeout for a host's dry run.
-const PROBE_TIMEOUT: Duration = Duration::from_secs(5);
-const REPAIR_TIMEOUT: Duration = Duration::from_secs(40);
 /// Time to wait for a failover. It is long enough for an election and a lease expiry.
 const FAILOVER_TIMEOUT: Duration = Duration::from_secs(10);
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
@@ -39,7 +35,7 @@ pub struct HealRun<'a> {
     mesh: &'a MeshHandle,
     healer: &'a Healer,
     conflicts: &'a ConflictHandle,
-    request: Request,
+    request: HealRequest,
     agents: Vec<AgentRecord>,
     /// Maps each queried node to whether it responded.
     answered: BTreeMap<NodeId, bool>,
@@ -52,7 +48,7 @@ impl<'a> HealRun<'a> {
         mesh: &'a MeshHandle,
         healer: &'a Healer,
         conflicts: &'a ConflictHandle,
-        request: Request,
+        request: HealRequest,
     ) -> Option<Self> {
         let roster = mesh.roster();
         let scope = request.scope();
@@ -182,17 +178,17 @@ impl<'a> HealRun<'a> {
         if host == self.mesh.me() {
             return Ok(self.healer.repair_hosted(&self.request).await);
         }
-        let planned = self
-            .ask(host, &Request::DryRun(self.request.scope()), PROBE_TIMEOUT)
-            .await?;
-        if planned.is_empty() || self.request.is_dry() {
-            return Ok(planned);
-        }
+        let scope = self.request.scope();
+        let planned = self.ask(host, DryRun { scope }).await?;
+        let signed = match &self.request {
+            HealRequest::Order { signed } if !planned.is_empty() => signed.clone(),
+            _ => return Ok(planned),
+        };
         // Report a slow repair as failed steps instead of an error. The host just answered the dry
         // run, but an error would mark it as down. Its roles would then count as vacant, and a
         // breaker could stay open.
         Ok(self
-            .ask(host, &self.request, REPAIR_TIMEOUT)
+            .ask(host, Order { signed })
             .await
             .unwrap_or_else(|error| {
                 let detail = one_line(&format!(
@@ -219,17 +215,11 @@ impl<'a> HealRun<'a> {
     async fn ask(
         &self,
         host: NodeId,
-        request: &Request,
-        within: Duration,
+        request: impl Request<HealRequest, Answer = Vec<HealStep>>,
     ) -> Result<Vec<HealStep>, RequestError> {
         let mesh = self.mesh;
         let peer = mesh.roster().peer_of(host).ok_or(RequestError::Lost)?;
-        let answer = mesh
-            .post()
-            .control()
-            .request(peer, lanes::HEAL, encode(request).into(), within)
-            .await?;
-        let steps: Vec<HealStep> = postcard::from_bytes(&answer).map_err(|_| RequestError::Lost)?;
+        let steps = call(mesh.post().control(), peer, request).await?;
         Ok(sanitise_steps(
             steps,
             self.agents

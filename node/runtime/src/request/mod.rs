@@ -12,7 +12,7 @@ mod table;
 use std::time::Duration;
 
 use bytes::Bytes;
-use mesh30k_ledger::codec::{decode, encode};
+use mesh30k_ledger::codec::encode;
 use mesh30k_p2p::{Control, Lane, PeerId, RequestError};
 use tracing::Instrument as _;
 
@@ -75,7 +75,7 @@ pub async fn call_with<T: Table, R: Request<T>>(
         Some(framing) => framing.unframe(response).inspect_err(log)?,
         None => response,
     };
-    decode(&answer, R::ANSWER_BYTES_MAX)
+    R::decode_answer(&answer)
         .map_err(|error| RequestError::Malformed {
             reason: error.to_string(),
         })

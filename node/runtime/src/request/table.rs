@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use borsh::{BorshDeserialize, BorshSerialize};
 use bytes::Bytes;
-use mesh30k_ledger::codec::encode;
+use mesh30k_ledger::codec::{CodecError, decode, encode};
 
 use crate::lanes::Lane;
 
@@ -45,6 +45,11 @@ pub trait Request<T: Table>: Into<T> {
     /// Encodes a server's answer to this request.
     fn answer(answer: &Self::Answer) -> Bytes {
         encode(answer).into()
+    }
+
+    /// Decodes an answer to this request.
+    fn decode_answer(bytes: &[u8]) -> Result<Self::Answer, CodecError> {
+        decode(bytes, Self::ANSWER_BYTES_MAX)
     }
 }
 

@@ -9,32 +9,28 @@ use std::fmt;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use borsh::{BorshDeserialize, BorshSerialize};
 use futures::future::join_all;
 use mesh30k_api::agents::CheckpointRow;
 use mesh30k_api::event_log::ChangeKind;
 use mesh30k_chain::LedgerHandle;
-use mesh30k_ledger::codec::{decode, encode};
 use mesh30k_ledger::features::topology::AgentRecord;
 use mesh30k_ledger::types::{AgentId, Capabilities, NodeId, Scope, Skill};
 use mesh30k_membership::mesh::MeshHandle;
 use mesh30k_membership_core::health::Mode;
 use mesh30k_runtime::clock::monotonic;
 use mesh30k_runtime::private_file::FileError;
+use mesh30k_runtime::request::{Request, call};
+use mesh30k_runtime::shared_tick;
 use mesh30k_runtime::supervise::spawn_blocking;
-use mesh30k_runtime::{lanes, shared_tick};
 
 use crate::attached::Attached;
 use crate::checkpoints::Checkpoints;
 use crate::checkpoints::encryption::Content;
 use crate::checkpoints::placement::{COPIES, holders};
 use crate::checkpoints::schedule::{Found, Schedule, WaitFor};
-use crate::checkpoints::wire::{EncryptedCheckpoint, Request};
+use crate::checkpoints::wire::{EncryptedCheckpoint, Get, ReplicaRequest, Verify};
 
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
-const VERIFY_TIMEOUT: Duration = Duration::from_secs(2);
-/// Timeout for transferring a replica. It is long enough to send 1 MiB over a slow uplink.
-const TRANSFER_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// An error from restoring or saving an agent checkpoint on this node.
 #[derive(Debug, thiserror::Error)]
@@ -206,25 +202,14 @@ impl Replicator {
             .await?
             .ok_or(RepairError::Disk)?;
         let version = sealed.version;
-        let put = Request::Put(sealed);
         let holders = self.holders(agent);
         let wanted = holders.len().min(COPIES);
         let mut copies = Vec::new();
         let mut sent = 0;
         for holder in holders {
-            match self
-                .ask::<Option<u64>>(holder, &Request::Verify(agent), VERIFY_TIMEOUT)
-                .await
-            {
+            match self.ask(holder, Verify { agent }).await {
                 Some(held) if held == Some(version) => {}
-                Some(_)
-                    if self
-                        .ask::<()>(holder, &put, TRANSFER_TIMEOUT)
-                        .await
-                        .is_some() =>
-                {
-                    sent += 1
-                }
+                Some(_) if self.ask(holder, sealed.clone()).await.is_some() => sent += 1,
                 _ => continue,
             }
             copies.push(holder);
@@ -260,17 +245,7 @@ impl Replicator {
         {
             return Err(RepairError::Behind);
         }
-        let ask = |node| async move {
-            (
-                node,
-                self.ask::<Option<EncryptedCheckpoint>>(
-                    node,
-                    &Request::Get(agent),
-                    TRANSFER_TIMEOUT,
-                )
-                .await,
-            )
-        };
+        let ask = |node| async move { (node, self.ask(node, Get { agent }).await) };
         let mut answers = join_all(self.holders(agent).into_iter().map(ask)).await;
         let silent = answers
             .iter()
@@ -354,26 +329,9 @@ impl Replicator {
         holders
     }
 
-    async fn ask<T: BorshSerialize + BorshDeserialize>(
-        &self,
-        node: NodeId,
-        request: &Request,
-        timeout: Duration,
-    ) -> Option<T> {
+    async fn ask<R: Request<ReplicaRequest>>(&self, node: NodeId, request: R) -> Option<R::Answer> {
         let peer = self.mesh.roster().peer_of(node)?;
-        let lane = lanes::CHECKPOINT;
-        let answer = self
-            .mesh
-            .post()
-            .control()
-            .request(peer, lane, encode(request).into(), timeout)
-            .await;
-        let answer = answer
-            .inspect_err(
-                |error| tracing::debug!(%error, %node, "request to agent checkpoint holder failed"),
-            )
-            .ok()?;
-        decode(&answer, lane.max_body_bytes()).ok()
+        call(self.mesh.post().control(), peer, request).await.ok()
     }
 
     async fn on_disk<T: Send + 'static>(

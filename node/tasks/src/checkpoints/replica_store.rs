@@ -5,12 +5,14 @@
 
 use std::path::PathBuf;
 
+use bytes::Bytes;
 use mesh30k_chain::LedgerHandle;
 use mesh30k_ledger::codec::encode;
 use mesh30k_ledger::types::{AgentId, NodeId};
 use mesh30k_p2p::{Inbox, PeerId};
 use mesh30k_runtime::disk::DiskHandle;
 use mesh30k_runtime::inbound::decode;
+use mesh30k_runtime::request::Request as _;
 use mesh30k_runtime::roster::{Roster, SharedRoster};
 use mesh30k_runtime::supervise::spawn_blocking;
 use mesh30k_runtime::telemetry::Metrics;
@@ -18,7 +20,7 @@ use mesh30k_runtime::{access, private_file};
 
 use super::encryption::files;
 use super::placement::holders;
-use super::wire::{EncryptedCheckpoint, Request};
+use super::wire::{EncryptedCheckpoint, Get, ReplicaRequest, Verify};
 
 /// Maximum total size of the replicas from one host, in MiB.
 const HOST_MIB_MAX: u64 = 32;
@@ -63,7 +65,7 @@ impl ReplicaStore {
     /// Serves requests one at a time until the network shuts down.
     pub async fn serve(&self, ledger: &LedgerHandle, inbox: &mut Inbox) {
         while let Some(mut inbound) = ledger.reader().recv_from_members(inbox).await {
-            let Some(request) = decode::<Request>(&mut inbound) else {
+            let Some(request) = decode::<ReplicaRequest>(&mut inbound) else {
                 continue;
             };
             let Some(reply) = inbound.reply.take() else {
@@ -77,7 +79,7 @@ impl ReplicaStore {
             let peer = inbound.peer;
             let answered = spawn_blocking("checkpoint-copy", move || held.answer(&peer, request));
             match answered.await.unwrap_or(Err(Refusal::Disk)) {
-                Ok(answer) => reply.send(answer.into()),
+                Ok(answer) => reply.send(answer),
                 Err(refusal) => {
                     self.metrics.count_drops("checkpoint-copies", 1);
                     reply.refuse(&refusal.to_string());
@@ -86,24 +88,24 @@ impl ReplicaStore {
         }
     }
 
-    fn answer(&self, peer: &PeerId, request: Request) -> Result<Vec<u8>, Refusal> {
-        let (Request::Verify(agent)
-        | Request::Get(agent)
-        | Request::Put(EncryptedCheckpoint { agent, .. })) = request;
+    fn answer(&self, peer: &PeerId, request: ReplicaRequest) -> Result<Bytes, Refusal> {
+        let (ReplicaRequest::Verify { agent }
+        | ReplicaRequest::Get { agent }
+        | ReplicaRequest::Put(EncryptedCheckpoint { agent, .. })) = request;
         let roster = self.roster.load();
         let host = host_of(&roster, agent).filter(|host| roster.node_of(peer) == Some(*host));
         let host = host.ok_or(Refusal::NotHost(agent))?;
         let copy = EncryptedCheckpoint::read(&self.folder, agent).map_err(disk_failure)?;
         match request {
-            Request::Verify(_) => Ok(encode(&copy.map(|copy| copy.version))),
-            Request::Get(_) => Ok(encode(&copy)),
-            Request::Put(new) if !new.is_intact() => Err(Refusal::Damaged),
-            Request::Put(new) if copy.is_some_and(|copy| copy.version > new.version) => {
+            ReplicaRequest::Verify { .. } => Ok(Verify::answer(&copy.map(|copy| copy.version))),
+            ReplicaRequest::Get { .. } => Ok(Get::answer(&copy)),
+            ReplicaRequest::Put(new) if !new.is_intact() => Err(Refusal::Damaged),
+            ReplicaRequest::Put(new) if copy.is_some_and(|copy| copy.version > new.version) => {
                 Err(Refusal::Stale)
             }
-            Request::Put(new) => self
+            ReplicaRequest::Put(new) => self
                 .put(&roster, host, agent, &encode(&new))
-                .map(|()| Vec::new()),
+                .map(|()| EncryptedCheckpoint::answer(&())),
         }
     }
 

@@ -2,6 +2,8 @@
 
 use borsh::{BorshDeserialize, BorshSerialize};
 use mesh30k_ledger::types::{AgentId, Hash};
+use mesh30k_runtime::request::DISK_TIME;
+use mesh30k_runtime::{lanes, requests};
 
 /// An encrypted agent checkpoint, as sent over the network and stored on disk.
 #[derive(Clone, Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize)]
@@ -15,13 +17,14 @@ pub(crate) struct EncryptedCheckpoint {
     pub(crate) checksum: Hash,
 }
 
-#[derive(Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize)]
-pub(crate) enum Request {
-    /// Requests the version of the stored replica. The response is `Option<u64>`, and is `None` if
-    /// there is no intact replica.
-    Verify(AgentId),
-    /// Requests the stored replica. The response is `Option<EncryptedCheckpoint>`.
-    Get(AgentId),
-    /// Stores a replica. The response is `()`, sent after the replica is on disk.
-    Put(EncryptedCheckpoint),
+requests! {
+    /// A holder serves one request at a time, so each may wait for the write of another.
+    pub(crate) enum ReplicaRequest on lanes::CHECKPOINT {
+        /// Requests the version of the stored replica, if it is intact.
+        Verify { agent: AgentId } -> Option<u64>, within DISK_TIME;
+        /// Requests the stored replica.
+        Get { agent: AgentId } -> Option<EncryptedCheckpoint>, within DISK_TIME;
+        /// Stores a replica. The answer is sent after the replica is on disk.
+        Put(EncryptedCheckpoint) -> (), within DISK_TIME;
+    }
 }

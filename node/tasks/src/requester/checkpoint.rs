@@ -15,7 +15,6 @@ use mesh30k_types::failure::Failure;
 use tokio::time::sleep;
 
 use super::attempt::{Attempt, STORE_RETRY, adopt};
-use super::context::CALL_TIMEOUT;
 use super::follow::Ordered;
 use super::funding::Funding;
 use crate::services::blocking;
@@ -139,9 +138,7 @@ impl Copier<'_> {
         let offer = if host == context.services.me() {
             context.host.offer_checkpoint(host, run)?
         } else {
-            context
-                .call(host, CheckpointRequest(run), CALL_TIMEOUT)
-                .await?
+            context.call(host, CheckpointRequest(run)).await?
         };
         if let Some(warning) = &offer.warning {
             self.warn(warning);

@@ -3,12 +3,10 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use bytes::Bytes;
 use mesh30k_blobs::Ticket;
-use mesh30k_ledger::codec::encode;
 use mesh30k_ledger::types::{AccountId, NodeId};
 use mesh30k_p2p::RequestError;
-use mesh30k_runtime::lanes;
+use mesh30k_runtime::request::{CallOptions, Request, call_with};
 use mesh30k_tasks_core::order::Work;
 use mesh30k_tasks_core::recent_failures::RecentFailures;
 use mesh30k_tasks_core::run::CallError;
@@ -27,10 +25,7 @@ use crate::executor::Executor;
 use crate::host::Host;
 use crate::services::{Services, blocking};
 use crate::verifier::Verifier;
-use crate::wire::{Request, TaskCall};
-
-/// Timeout of a request that the other node answers at once.
-pub(super) const CALL_TIMEOUT: Duration = Duration::from_secs(8);
+use crate::wire::{Refusable, TaskCall};
 
 /// The services and the memory that all tasks share.
 pub struct Context {
@@ -58,12 +53,20 @@ impl Context {
     }
 
     /// Sends a request on the task lane.
-    pub(super) async fn call<R: Request>(
+    pub(super) async fn call<T, R>(&self, node: NodeId, request: R) -> Result<T, CallError>
+    where
+        R: Request<TaskCall, Answer = Refusable<T>>,
+    {
+        self.call_within(node, request, R::SERVICE_TIME).await
+    }
+
+    /// Like [`Self::call`], with the service time that a run's patience allows.
+    pub(super) async fn call_within<T>(
         &self,
         node: NodeId,
-        request: R,
-        timeout: Duration,
-    ) -> Result<R::Answer, CallError> {
+        request: impl Request<TaskCall, Answer = Refusable<T>>,
+        service_time: Duration,
+    ) -> Result<T, CallError> {
         let peer = self.services.ledger.reader().roster().peer_of(node);
         let peer =
             peer.ok_or_else(|| CallError::Unreachable(format!("node {node} is not registered")))?;
@@ -72,13 +75,16 @@ impl Context {
                 "node {node} was removed from the mesh"
             )));
         }
-        let body = Bytes::from(encode::<TaskCall>(&request.into()));
-        let bytes = self
-            .services
-            .control
-            .request(peer, lanes::TASK, body, timeout)
-            .await;
-        let bytes = bytes.map_err(|error| match error {
+
+        let options = CallOptions {
+            service_time: Some(service_time),
+            ..CallOptions::default()
+        };
+        let answer = call_with(&self.services.control, peer, request, options).await;
+        let answer = answer.map_err(|error| match error {
+            RequestError::Malformed { reason } => {
+                Failure::declined(format!("malformed answer: {reason}")).into()
+            }
             RequestError::Unsupported => Failure::declined(format!(
                 "node {node} does not support this request; update mesh30k on it"
             ))
@@ -91,7 +97,7 @@ impl Context {
             }
             error => CallError::Unreachable(format!("node {node} is not reachable: {error}")),
         })?;
-        Ok(R::decode_answer(&bytes)?)
+        Ok(answer.map_err(|refusal| refusal.claimed_by_peer(false))?)
     }
 
     /// Lets another node fetch the files of `work`.

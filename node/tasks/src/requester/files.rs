@@ -13,7 +13,6 @@ use mesh30k_types::checkpoint::{Checkpoint, FILES_PREFIX};
 use mesh30k_types::failure::{Failure, FailureCode};
 use mesh30k_types::live_files::{FileAnswer, FileChunk, FileListBuilder, FileQuery};
 
-use super::context::CALL_TIMEOUT;
 use super::error::TaskError;
 use super::task::Task;
 use crate::services::Services;
@@ -98,7 +97,7 @@ impl Task {
             return context.executor.query_files((host, run.id), query).await;
         }
         Ok(context
-            .call(host, FilesRequest { run: run.id, query }, CALL_TIMEOUT)
+            .call(host, FilesRequest { run: run.id, query })
             .await?)
     }
 

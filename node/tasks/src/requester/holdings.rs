@@ -13,7 +13,7 @@ use mesh30k_runtime::clock::monotonic;
 use mesh30k_runtime::shared_tick;
 use mesh30k_tasks_core::queue::{HOLDINGS_MAX, Holding};
 
-use super::context::{CALL_TIMEOUT, Context};
+use super::context::Context;
 use crate::wire::HoldingsRequest;
 
 const CHECK_EVERY: Duration = Duration::from_secs(5);
@@ -71,7 +71,7 @@ impl Context {
             .roster()
             .peer_of(node)
             .filter(|peer| services.control.is_connected(peer))?;
-        match self.call(node, HoldingsRequest, CALL_TIMEOUT).await {
+        match self.call(node, HoldingsRequest).await {
             Ok(holdings) if holdings.len() <= HOLDINGS_MAX => Some(holdings),
             other => {
                 tracing::debug!(%node, error = ?other.err(), "a member did not report its holdings");

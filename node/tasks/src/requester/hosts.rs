@@ -21,7 +21,6 @@ use mesh30k_types::failure::Failure;
 use super::context::Context;
 use crate::wire::{HostOffer, OfferFor, OfferRequest};
 
-pub(super) const OFFER_TIMEOUT: Duration = Duration::from_secs(2);
 /// How long a private mesh waits for a fresh registry.
 const REGISTRY_WAIT: Duration = Duration::from_secs(2);
 
@@ -170,7 +169,6 @@ impl Context {
                     mounts,
                     token,
                 },
-                OFFER_TIMEOUT,
             )
             .await?)
     }

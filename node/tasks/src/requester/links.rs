@@ -215,7 +215,7 @@ impl Context {
             return Answer::Applied(Ok(self.host.apply_own(batch)));
         }
         Answer::Applied(
-            self.call(host, batch.map(|_, (order, _)| order), timeout)
+            self.call_within(host, batch.map(|_, (order, _)| order), timeout)
                 .await,
         )
     }
@@ -224,7 +224,7 @@ impl Context {
         if host == self.services.me() {
             return Answer::Changes(Ok(self.host.watch(host, watch).await));
         }
-        Answer::Changes(self.call(host, watch, timeout).await)
+        Answer::Changes(self.call_within(host, watch, timeout).await)
     }
 
     async fn send_start_times(
@@ -238,7 +238,7 @@ impl Context {
             return Answer::StartTimes { is_answered: true };
         }
         Answer::StartTimes {
-            is_answered: self.call(host, times, timeout).await.is_ok(),
+            is_answered: self.call_within(host, times, timeout).await.is_ok(),
         }
     }
 }

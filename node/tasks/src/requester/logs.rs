@@ -26,9 +26,6 @@ use super::task::Task;
 use crate::services::blocking;
 use crate::wire::{LOG_BYTES_MAX, LogRequest, LogTail, LogTails, LogTailsRequest};
 
-/// Timeout of a request for a log. It is short, because a sleeping host delays the client's other
-/// requests.
-const LOG_TIMEOUT: Duration = Duration::from_secs(3);
 /// Maximum number of stopped attempts whose logs one request returns.
 const STOPPED_MAX: usize = 256;
 /// Maximum number of concurrent requests for tails to one host, and the time after which it gets no
@@ -230,7 +227,7 @@ impl Task {
         let tails = if host == context.services.me() {
             context.executor.log_tails((host, run)).await?
         } else {
-            match context.call(host, LogTailsRequest(run), LOG_TIMEOUT).await {
+            match context.call(host, LogTailsRequest(run)).await {
                 Ok(tails) if tails.as_ref().is_none_or(is_bounded) => tails,
                 Ok(_) => return Err(too_long(host)),
                 Err(error) => return Err(error.into_failure(host)),
@@ -270,7 +267,6 @@ impl Task {
                     stream,
                     offset,
                 },
-                LOG_TIMEOUT,
             )
             .await
         {

@@ -22,10 +22,14 @@ use mesh30k_tasks_core::spec::{Prefer, Program};
 use mesh30k_types::failure::{Failure, FailureCode, Retry};
 use tokio::time::{Instant, timeout_at};
 
-use super::hosts::{OFFER_TIMEOUT, Shortlist};
+use super::hosts::Shortlist;
 use super::survey::{SLOTS_MAX, Survey, Surveyor};
 use crate::wire::OfferFor;
 
+/// Maximum duration of a survey. It covers the first connection to a host behind a distant relay.
+const SURVEY_MAX: Duration = Duration::from_secs(15);
+/// A survey that has a candidate waits at most this long for further ones.
+const STRAGGLER_WAIT: Duration = Duration::from_secs(4);
 /// A quick survey stops this long after it has found its first candidate.
 const QUICK_WAIT: Duration = Duration::from_millis(200);
 /// Maximum number of slots that a task uses on a member of a private mesh.
@@ -157,10 +161,11 @@ impl Surveyor<'_> {
             .into_iter()
             .map(|prospect| async move { (prospect.host, self.ask(prospect).await) })
             .collect();
-        let mut deadline = Instant::now() + 2 * OFFER_TIMEOUT;
+        let mut deadline = Instant::now() + SURVEY_MAX;
         loop {
-            if is_quick && !survey.targets.is_empty() {
-                deadline = deadline.min(Instant::now() + QUICK_WAIT);
+            if !survey.targets.is_empty() {
+                let wait = if is_quick { QUICK_WAIT } else { STRAGGLER_WAIT };
+                deadline = deadline.min(Instant::now() + wait);
             }
             match timeout_at(deadline, offers.next()).await {
                 Ok(Some((_, Ok(target)))) => self.add(survey, target),

@@ -2,7 +2,6 @@
 //! run.
 
 use std::collections::BTreeMap;
-use std::time::Duration;
 
 use futures::future::join_all;
 use mesh30k_api::calls::Content;
@@ -24,8 +23,6 @@ const INLINE_PAGE_BYTES_MAX: u64 = 2 << 20;
 /// An overview reads this many parts at a time, so that the task's driver can take its lock in
 /// between.
 const OVERVIEW_PAGE: usize = 1_000;
-/// How long a host has to report the usage of its runs.
-const USAGE_TIMEOUT: Duration = Duration::from_secs(1);
 
 impl Task {
     /// Returns a part, or `None` if it does not exist.
@@ -168,7 +165,7 @@ impl Task {
         // A host that does not answer makes its parts unreachable, which tells the user more than
         // an error here.
         context
-            .call(host, RunUsageRequest(runs.to_vec()), USAGE_TIMEOUT)
+            .call(host, RunUsageRequest(runs.to_vec()))
             .await
             .unwrap_or_default()
     }

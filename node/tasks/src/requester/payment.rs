@@ -31,7 +31,6 @@ use crate::wire::KeyRequest;
 /// share a block, and most of the cost of a payment is per block.
 const BATCH_BACKLOG_MIN: usize = 8;
 const BATCH_MS: u64 = 200;
-const KEY_TIMEOUT: Duration = Duration::from_secs(6);
 const RETRY_PAUSE: Duration = Duration::from_millis(250);
 /// How long the task waits for the key of a job's output. After that, this node runs the job
 /// itself.
@@ -145,10 +144,7 @@ impl Payment {
                 let context = self.funding.context.clone();
                 let request = KeyRequest { release: tx };
                 spawn("task-key", async move {
-                    context
-                        .call(report.host, request, KEY_TIMEOUT)
-                        .await
-                        .is_ok()
+                    context.call(report.host, request).await.is_ok()
                 });
                 Ok(output)
             }
@@ -323,10 +319,7 @@ impl Payment {
                 }
                 Some(LockStatus::Unrevealed) | None => {}
             }
-            let error = match context
-                .call(report.host, KeyRequest { release: tx }, KEY_TIMEOUT)
-                .await
-            {
+            let error = match context.call(report.host, KeyRequest { release: tx }).await {
                 Ok(key) if lock == Some(Seal::lock_of(&key)) => return Ok(key),
                 Ok(_) => Failure::declined("the key does not open the receipt's lock"),
                 Err(error) => error.into(),

@@ -25,14 +25,11 @@ use mesh30k_types::native::Capacity;
 use tokio::sync::Mutex;
 use tokio::time::Instant;
 
-use super::hosts::OFFER_TIMEOUT;
 use super::tasks::Tasks;
 use crate::gate;
 use crate::services::blocking;
 use crate::wire::{DataRequest, UsageRequest};
 
-/// How long a member has to answer. All members are asked at once.
-const USAGE_TIMEOUT: Duration = Duration::from_secs(1);
 /// How long clients share one round of answers.
 const POOL_TTL: Duration = Duration::from_secs(1);
 /// How long members share one count of this node's jobs. It bounds the work that their requests
@@ -117,7 +114,6 @@ impl PoolView {
                         DataRequest {
                             paths: paths.to_vec(),
                         },
-                        OFFER_TIMEOUT,
                     )
                     .await
             } else {
@@ -302,7 +298,7 @@ impl PoolView {
         if !self.is_connected(node) {
             return Err(NoUsage::Offline);
         }
-        match context.call(node, UsageRequest, USAGE_TIMEOUT).await {
+        match context.call(node, UsageRequest).await {
             Ok(report) if report.is_plausible() => Ok(report),
             Ok(_) => Err(NoUsage::Invalid),
             Err(CallError::Unreachable(_)) => Err(NoUsage::Silent),

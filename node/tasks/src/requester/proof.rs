@@ -22,7 +22,6 @@ use mesh30k_types::job::Job;
 
 use super::context::Context;
 use crate::payer::of_wallet;
-use crate::verifier::CHECK_TIMEOUT;
 use crate::wire::{AttestRequest, Evidence};
 
 /// How long validators and the coordinator may fetch the job's files.
@@ -168,7 +167,6 @@ async fn ask(
                     evidence,
                     ticket,
                 },
-                CHECK_TIMEOUT,
             )
             .await
     };

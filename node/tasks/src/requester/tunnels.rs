@@ -5,7 +5,6 @@ use mesh30k_tasks_core::order::RunId;
 use mesh30k_tasks_core::record::Event;
 use mesh30k_types::failure::Failure;
 
-use super::context::CALL_TIMEOUT;
 use super::task::Task;
 use super::tasks::Tasks;
 use crate::wire::{RankRun, RanksRequest};
@@ -106,9 +105,6 @@ impl Tasks {
         if requester == self.context().services.me() {
             return self.ranks(requester, run);
         }
-        Ok(self
-            .context()
-            .call(requester, RanksRequest(run), CALL_TIMEOUT)
-            .await?)
+        Ok(self.context().call(requester, RanksRequest(run)).await?)
     }
 }

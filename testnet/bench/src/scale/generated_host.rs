@@ -7,11 +7,12 @@ use std::time::Duration;
 use anyhow::{Context as _, Result};
 use mesh30k_arrival::{Bundled, Message};
 use mesh30k_arrival_core::event::{AgentAnswer, AnswerBody, HostReply, Probe};
-use mesh30k_chain::{SyncAnswer, SyncRequest};
-use mesh30k_ledger::codec::{decode, encode};
+use mesh30k_chain::{GetTip, NextBlocks};
 use mesh30k_ledger::features::topology::AgentRecord;
 use mesh30k_ledger::types::{Height, NodeId};
-use mesh30k_membership::control::{ControlAnswer, ControlMessage, ControlNotice, ControlRequest};
+use mesh30k_membership::control::{
+    ControlMessage, ControlNotice, GetMeshClock, PollFeed, PollHealth,
+};
 use mesh30k_membership_core::heartbeat::{HEARTBEAT_INTERVAL_US, HeartbeatSender};
 use mesh30k_membership_core::lead::SectorFeed;
 use mesh30k_p2p::{ConnectionPlan, Inbox};
@@ -70,7 +71,7 @@ pub(super) async fn start(
             .with_context(|| format!("node {id} has no agent"))?;
         let (feed, news) = watch::channel(SectorFeed::default());
         let sources = real().take(TIME_SOURCES).collect();
-        tokio::spawn(Arc::clone(&node).ask_for_time(sources, ControlRequest::MeshClock));
+        tokio::spawn(Arc::clone(&node).ask_for_time(sources, GetMeshClock));
         if let Some(tip) = tip {
             tokio::spawn(poll_blocks(Arc::clone(&node), first, tip));
         }
@@ -90,15 +91,9 @@ pub(super) async fn start(
 }
 
 pub(super) async fn poll_blocks(node: Arc<GeneratedNode>, hub: NodeId, mut after: Height) {
-    let sync = async |request: SyncRequest| {
-        let bytes = node
-            .request(hub, lanes::SYNC, encode(&request).into())
-            .await?;
-        decode::<SyncAnswer>(&bytes, bytes.len()).ok()
-    };
     loop {
-        match sync(SyncRequest::NextBlocks { after }).await {
-            Some(SyncAnswer::Blocks(blocks)) if !blocks.is_empty() => {
+        match node.call(hub, NextBlocks { after }).await {
+            Some(Ok(blocks)) => {
                 for (block, _) in blocks {
                     node.world
                         .tally
@@ -106,12 +101,11 @@ pub(super) async fn poll_blocks(node: Arc<GeneratedNode>, hub: NodeId, mut after
                     after = block.header.height;
                 }
             }
-            Some(SyncAnswer::Tip { height, .. }) if height <= after => {}
             _ => {
                 node.world.tally.count(Work::PolledBlock, false);
                 sleep(RETRY_PAUSE).await;
                 // A hub that started from a snapshot lacks the blocks before it.
-                if let Some(SyncAnswer::Tip { height, .. }) = sync(SyncRequest::Tip).await {
+                if let Some((height, _)) = node.call(hub, GetTip).await {
                     after = after.max(height);
                 }
             }
@@ -132,17 +126,18 @@ async fn poll_feed(
         let answer = node
             .ask(
                 hub,
-                ControlRequest::Feed {
+                PollFeed {
                     sector,
                     term,
                     cursor,
                 },
                 Work::FeedPoll,
+                Option::is_some,
             )
             .await;
-        if let Some(ControlAnswer::Feed { news, claim }) = answer {
+        if let Some(Some((news, claim))) = answer {
             feed.send_modify(|feed| {
-                feed.apply(mesh_now(), *news, u32::MAX, |cluster| {
+                feed.apply(mesh_now(), news, u32::MAX, |cluster| {
                     cluster.sector == sector
                 })
             });
@@ -166,16 +161,10 @@ async fn poll_health(node: Arc<GeneratedNode>, hubs: Vec<NodeId>) {
         let mut known = None;
         while is_real(hub) && now() < end {
             match node
-                .ask(
-                    hub,
-                    ControlRequest::Health { known, waits: true },
-                    Work::HealthPoll,
-                )
+                .ask(hub, PollHealth { known }, Work::HealthPoll, |_| true)
                 .await
             {
-                Some(ControlAnswer::Health(bulletin)) => {
-                    known = bulletin.map(|it| it.hash()).or(known)
-                }
+                Some(bulletin) => known = bulletin.map(|it| it.hash()).or(known),
                 _ => sleep(RETRY_PAUSE).await,
             }
             sleep(HEALTH_GAP).await;
@@ -283,7 +272,7 @@ async fn answer_probes(node: Arc<GeneratedNode>, mut inbox: Inbox) {
 async fn answer_pings(node: Arc<GeneratedNode>, mut inbox: Inbox) {
     while let Some(inbound) = inbox.recv().await {
         if let Some(reply) = inbound.reply {
-            reply.send(node.seal(&ControlMessage::Answer(ControlAnswer::Reached(true))));
+            reply.send(node.seal(&()));
         }
     }
 }

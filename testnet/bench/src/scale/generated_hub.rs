@@ -5,11 +5,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::Result;
+use bytes::Bytes;
 use mesh30k_ledger::signing::Domain;
 use mesh30k_ledger::types::NodeId;
-use mesh30k_membership::control::{
-    ControlAnswer, ControlMessage, ControlRequest, SearchAnswer, SearchRequest, SectorGossip,
-};
+use mesh30k_membership::control::{ControlMessage, GetClock, SectorGossip};
 use mesh30k_membership::reachability::DialBackRequest;
 use mesh30k_membership_core::lead::{ALIVE_EVERY_US, summary_period_us};
 use mesh30k_p2p::{ConnectionPlan, Inbound, Lane, port_of};
@@ -82,7 +81,7 @@ impl GeneratedHub {
             });
         }
         let sources = VALIDATORS.map(NodeId).take(TIME_SOURCES).collect();
-        tokio::spawn(Arc::clone(&hub.node).ask_for_time(sources, ControlRequest::Clock));
+        tokio::spawn(Arc::clone(&hub.node).ask_for_time(sources, GetClock));
         tokio::spawn(hub.clone().check_reachability());
         if hub.is_coordinator() {
             let summary_us = summary_period_us(roster.sectors.len());
@@ -142,12 +141,9 @@ impl GeneratedHub {
                 .filter_map(port_of)
                 .collect(),
         );
-        let body = postcard::to_stdvec(&request).unwrap_or_default();
         loop {
             for witness in self.validators().take(WITNESSES) {
-                let answer = node
-                    .request(witness, lanes::DIAL_BACK, body.clone().into())
-                    .await;
+                let answer = node.call(witness, request.clone()).await;
                 node.world.tally.count(Work::DialBack, answer.is_some());
             }
             sleep(DIAL_BACK_EVERY).await;
@@ -174,7 +170,7 @@ impl GeneratedHub {
             None
         };
         let answer = match request.and_then(|request| self.answer(request)) {
-            Some(answer) => Some(node.seal(&ControlMessage::Answer(answer))),
+            Some(answer) => Some(answer),
             None => {
                 node.request(self.validators().next().unwrap_or_default(), lane, body)
                     .await
@@ -186,23 +182,17 @@ impl GeneratedHub {
         }
     }
 
-    fn answer(&self, message: ControlMessage) -> Option<ControlAnswer> {
+    fn answer(&self, message: ControlMessage) -> Option<Bytes> {
         match message {
-            ControlMessage::Request(ControlRequest::WhoLeads(sector))
-                if sector == self.sector.id() =>
-            {
-                Some(ControlAnswer::Leads(Some(self.sector.claim.clone())))
+            ControlMessage::WhoLeads { sector } if sector == self.sector.id() => {
+                Some(self.node.seal(&Some(self.sector.claim.clone())))
             }
-            ControlMessage::Request(ControlRequest::Search(request)) => {
-                let SearchRequest::Hosts {
-                    search,
-                    requester,
-                    limit,
-                    ..
-                } = *request
-                else {
-                    return None;
-                };
+            ControlMessage::FindHosts {
+                search,
+                requester,
+                limit,
+                ..
+            } => {
                 let hosts = self
                     .sector
                     .hosts(&search, requester, limit, self.node.stamp());
@@ -210,7 +200,7 @@ impl GeneratedHub {
                     .world
                     .tally
                     .count(Work::Search, !hosts.batches.is_empty());
-                Some(ControlAnswer::Search(SearchAnswer::Hosts(Box::new(hosts))))
+                Some(self.node.seal(&Some(hosts)))
             }
             _ => None,
         }

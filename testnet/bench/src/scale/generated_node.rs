@@ -12,7 +12,7 @@ use mesh30k_ledger::codec::{decode, encode};
 use mesh30k_ledger::keys::SecretKey;
 use mesh30k_ledger::signing::ChainContext;
 use mesh30k_ledger::types::{AgentId, NodeId};
-use mesh30k_membership::control::{ControlAnswer, ControlMessage, ControlRequest};
+use mesh30k_membership::control::ControlMessage;
 use mesh30k_membership::probe::network_name;
 use mesh30k_membership_core::heartbeat::AgentReport;
 use mesh30k_membership_core::impedance::Impedance;
@@ -21,6 +21,7 @@ use mesh30k_p2p::{
 };
 use mesh30k_runtime::clock::wall_us;
 use mesh30k_runtime::lanes;
+use mesh30k_runtime::request::{Request, Table, call};
 use mesh30k_runtime::roster::SharedRoster;
 use mesh30k_types::time::TimeUs;
 use mesh30k_types::wire::{Envelope, EnvelopeCodec, Hlc, MAX_BODY_BYTES};
@@ -127,7 +128,17 @@ impl GeneratedNode {
         decode(&envelope.body, MAX_BODY_BYTES).ok()
     }
 
-    /// Sends a request, and returns `None` if it fails.
+    /// Sends a request without an envelope, and returns `None` if it fails.
+    pub(super) async fn call<T: Table, R: Request<T>>(
+        &self,
+        to: NodeId,
+        request: R,
+    ) -> Option<R::Answer> {
+        let peer = self.world.roster.load().peer_of(to)?;
+        call(&self.control, peer, request).await.ok()
+    }
+
+    /// Sends an encoded request, and returns `None` if it fails.
     pub(super) async fn request(&self, to: NodeId, lane: Lane, body: Bytes) -> Option<Bytes> {
         let peer = self.world.roster.load().peer_of(to)?;
         self.control
@@ -137,42 +148,36 @@ impl GeneratedNode {
     }
 
     /// Sends a control request, and counts it as `work`. Returns `None` if it fails or is refused.
-    pub(super) async fn ask(
+    pub(super) async fn ask<R: Request<ControlMessage>>(
         &self,
         to: NodeId,
-        request: ControlRequest,
+        request: R,
         work: Work,
-    ) -> Option<ControlAnswer> {
-        let bytes = self
-            .request(
-                to,
-                lanes::CONTROL,
-                self.seal(&ControlMessage::Request(request)),
-            )
-            .await;
-        let answer = match bytes.and_then(|bytes| self.open(&bytes)) {
-            Some(ControlMessage::Answer(answer))
-                if !matches!(answer, ControlAnswer::Refused(_)) =>
-            {
-                Some(answer)
-            }
-            _ => None,
-        };
+        is_served: impl FnOnce(&R::Answer) -> bool,
+    ) -> Option<R::Answer> {
+        let message: ControlMessage = request.into();
+        let bytes = self.request(to, lanes::CONTROL, self.seal(&message)).await;
+        let answer = bytes.and_then(|bytes| self.open(&bytes)).filter(is_served);
         self.world.tally.count(work, answer.is_some());
         answer
     }
 
     /// Asks each source for the time, at the pace of a converged clock. Never returns.
-    pub(super) async fn ask_for_time(
+    pub(super) async fn ask_for_time<T>(
         self: Arc<Self>,
         sources: Vec<NodeId>,
-        request: ControlRequest,
+        request: impl Request<ControlMessage, Answer = Option<T>> + Clone,
     ) {
         self.stagger(CLOCK_EVERY).await;
         loop {
             for source in &sources {
-                self.ask(*source, request.clone(), Work::ClockExchange)
-                    .await;
+                self.ask(
+                    *source,
+                    request.clone(),
+                    Work::ClockExchange,
+                    Option::is_some,
+                )
+                .await;
             }
             sleep(CLOCK_EVERY).await;
         }

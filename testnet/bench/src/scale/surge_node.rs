@@ -8,7 +8,8 @@ use std::time::Duration;
 
 use anyhow::{Context as _, Result, bail};
 use mesh30k_chain::{
-    SponsorAnswer, SponsorRequest, SyncAnswer, SyncRequest, TxMessage, request_snapshot_part,
+    GetBlocks, GetChunk, GetManifest, GetSetChanges, GetTip, SponsorAnswer, SponsorRequest,
+    SyncRequest, TxMessage, request_snapshot_part,
 };
 use mesh30k_chain_core::{ChunkOutcome, ChunkPlan, ChunkRequest, NextStep, Offer, Offers};
 use mesh30k_consensus::finality::snapshot::Manifest;
@@ -25,6 +26,7 @@ use mesh30k_membership::reachability::{DialBackRequest, refusal_backoff};
 use mesh30k_p2p::{ConnectionPlan, PeerId, RequestError};
 use mesh30k_runtime::clock::{monotonic, wall_ms};
 use mesh30k_runtime::lanes;
+use mesh30k_runtime::request::Request;
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tokio::time::sleep;
@@ -208,7 +210,6 @@ async fn connected(node: &GeneratedNode, servers: Range<u64>, turn: u64) -> Vec<
 
 /// Asks two witnesses to dial a closed port, until one of them answers.
 async fn check_reachability(node: &GeneratedNode, witnesses: Range<u64>) {
-    let body = postcard::to_stdvec(&DialBackRequest::Ports(vec![1])).unwrap_or_default();
     let mut backoff = refusal_backoff(node.id.0);
     for turn in node.id.0.. {
         let mut is_known = false;
@@ -218,7 +219,7 @@ async fn check_reachability(node: &GeneratedNode, witnesses: Range<u64>) {
             .take(2)
         {
             let is_answered = node
-                .request(witness, lanes::DIAL_BACK, body.clone().into())
+                .call(witness, DialBackRequest::Ports(vec![1]))
                 .await
                 .is_some();
             node.world.tally.count(Work::SurgeRequest, is_answered);
@@ -233,19 +234,11 @@ async fn check_reachability(node: &GeneratedNode, witnesses: Range<u64>) {
 
 /// Fetches the blocks after `tip` from the first of `servers` that serves them, and advances `tip`.
 async fn next_blocks(node: &GeneratedNode, servers: Range<u64>, tip: &mut Height) -> Vec<Block> {
-    let request = SyncRequest::Blocks {
-        from: tip.next(),
-        to: Height(tip.0 + BLOCKS_PER_ANSWER),
-    };
+    let request = GetBlocks::after(*tip, BLOCKS_PER_ANSWER);
     let mut turn = node.id.0;
     loop {
         let server = connected(node, servers.clone(), turn).await[0];
-        let answer = node
-            .request(server, lanes::SYNC, encode(&request).into())
-            .await;
-        if let Some(SyncAnswer::Blocks(blocks)) =
-            answer.and_then(|bytes| decode(&bytes, bytes.len()).ok())
-        {
+        if let Some(Ok(blocks)) = node.call(server, request.clone()).await {
             tip.0 += blocks.len() as u64;
             return blocks.into_iter().map(|(block, _)| block).collect();
         }
@@ -343,16 +336,16 @@ async fn download(node: &Arc<GeneratedNode>, servers: Range<u64>) -> Result<Heig
 }
 
 async fn offer_of(node: &GeneratedNode, peer: PeerId) -> Result<Box<Offer>, ChunkOutcome> {
-    ask(node, peer, SyncRequest::Tip).await?;
-    let SyncAnswer::Manifest(bytes) = ask(node, peer, SyncRequest::Manifest).await? else {
+    ask(node, peer, GetTip).await?;
+    let Some(part) = ask(node, peer, GetManifest).await? else {
         return Err(ChunkOutcome::Absent);
     };
-    let manifest = Manifest::decode(&bytes).map_err(|_| ChunkOutcome::Wrong)?;
+    let manifest = Manifest::decode(&part.bytes).map_err(|_| ChunkOutcome::Wrong)?;
     let validators = manifest.validators.clone();
     let epoch = manifest.header.epoch;
     let round = manifest.header.round;
     // A real node goes on without a proof, too.
-    let _ = ask(node, peer, SyncRequest::ValidatorSetProof { epoch, round }).await;
+    let _ = ask(node, peer, GetSetChanges { epoch, round }).await;
     let manifest = manifest
         .verify(&node.world.context, &validators, Height(0))
         .map_err(|_| ChunkOutcome::Wrong)?;
@@ -371,29 +364,29 @@ async fn chunk_of(
     let answer = ask(
         &node,
         request.source,
-        SyncRequest::Chunk {
+        GetChunk {
             height,
             index: request.chunk as u32,
         },
     )
     .await;
     let outcome = match answer {
-        Ok(SyncAnswer::Chunk(_)) => ChunkOutcome::Kept,
+        Ok(Some(_)) => ChunkOutcome::Kept,
         Ok(_) => ChunkOutcome::Absent,
         Err(outcome) => outcome,
     };
     Response::Chunk(content, request, outcome)
 }
 
-async fn ask(
+async fn ask<R: Request<SyncRequest>>(
     node: &GeneratedNode,
     peer: PeerId,
-    request: SyncRequest,
-) -> Result<SyncAnswer, ChunkOutcome> {
-    let answer = request_snapshot_part(&node.control, peer, &request).await;
+    request: R,
+) -> Result<R::Answer, ChunkOutcome> {
+    let answer = request_snapshot_part(&node.control, peer, request).await;
     node.world.tally.count(Work::SurgeRequest, answer.is_ok());
     match answer {
-        Ok(bytes) => decode(&bytes, bytes.len()).map_err(|_| ChunkOutcome::Wrong),
+        Ok(answer) => Ok(answer),
         Err(RequestError::Busy) => Err(ChunkOutcome::Busy),
         Err(_) => Err(ChunkOutcome::Failed),
     }

@@ -14,10 +14,11 @@ use mesh30k_membership_core::conflict::{
 use mesh30k_membership_core::fencing::FencingToken;
 use mesh30k_membership_core::lead::{SectorEntry, SectorState};
 use mesh30k_types::time::TimeUs;
-use wire::{Answer, ConflictError, Request, SectorRequest};
+use wire::{Chain, Challenge, ConflictError, ConflictRequest};
 
 use super::MAX_BYTES;
 use crate::common::key;
+use crate::request::{Request as _, Table as _};
 use crate::samples::Message;
 use crate::strict::{choose, strict, through_json};
 use crate::world::CERTIFIED;
@@ -31,9 +32,7 @@ pub fn conflict_wire(bytes: &[u8]) {
     };
     match kind {
         0 => {
-            if let Some(Request::Sector(_, SectorRequest::Report(suspicions))) =
-                strict(bytes, MAX_BYTES)
-            {
+            if let Some(ConflictRequest::Report { suspicions, .. }) = strict(bytes, MAX_BYTES) {
                 let mut outbox = Outbox::default();
                 assert!(
                     suspicions
@@ -43,8 +42,9 @@ pub fn conflict_wire(bytes: &[u8]) {
                 );
             }
         }
-        1 => match strict::<Result<Answer, ConflictError>>(bytes, MAX_BYTES) {
-            Some(Ok(Answer::ChallengeResponses(all))) => {
+        1 => {
+            ConflictRequest::visit(&mut super::Answers(bytes));
+            if let Ok(Ok(all)) = Challenge::decode_answer(bytes) {
                 let mut signed = all
                     .iter()
                     .filter(|it| it.is_signed_by(&key(1).public(), &CERTIFIED.world.context));
@@ -53,9 +53,10 @@ pub fn conflict_wire(bytes: &[u8]) {
                     "this response was never signed: {all:?}"
                 );
             }
-            Some(Ok(Answer::Chain(records))) => through_json(&records),
-            _ => {}
-        },
+            if let Ok(Ok(records)) = Chain::decode_answer(bytes) {
+                through_json(&records);
+            }
+        }
         _ => drop(strict(bytes, MAX_BYTES).map(apply)),
     }
 }
@@ -115,10 +116,10 @@ pub fn samples() -> Vec<(&'static str, Vec<u8>)> {
         expected: Hash([1; 32]),
         said: "no".to_owned(),
     };
-    let report = Request::Sector(
-        SECTOR,
-        SectorRequest::Report(vec![Suspicion::new(agent, observation.clone())]),
-    );
+    let report = ConflictRequest::Report {
+        sector: SECTOR,
+        suspicions: vec![Suspicion::new(agent, observation.clone())],
+    };
     let found = |finding| Conflict {
         at,
         agent,
@@ -137,27 +138,24 @@ pub fn samples() -> Vec<(&'static str, Vec<u8>)> {
             },
         )]),
     ];
-    let answer = |answer| encode(&(1_u8, Ok::<Answer, ConflictError>(answer)));
+    let answer = |answer: bytes::Bytes| [&[1], &answer[..]].concat();
     vec![
         ("report", encode(&(0_u8, report))),
-        (
-            "testimony",
-            answer(Answer::ChallengeResponses(vec![signed])),
-        ),
+        ("testimony", answer(Challenge::answer(&Ok(vec![signed])))),
         ("entries", encode(&(2_u8, &entries))),
         (
             "chain",
-            answer(Answer::Chain(
-                apply(entries).conflicts().chain(0).cloned().collect(),
-            )),
+            answer(Chain::answer(&Ok(apply(entries)
+                .conflicts()
+                .chain(0)
+                .cloned()
+                .collect()))),
         ),
     ]
 }
 
 pub(crate) fn messages() -> Vec<Message> {
-    vec![
-        Message::borsh::<Request>("conflict-request"),
-        Message::borsh::<ConflictError>("conflict-error"),
-        Message::borsh::<Result<Answer, ConflictError>>("conflict-answer"),
-    ]
+    let mut all = vec![Message::borsh::<ConflictError>("conflict-error")];
+    all.extend(Message::table::<ConflictRequest>("conflict-request"));
+    all
 }

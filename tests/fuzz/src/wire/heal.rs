@@ -13,6 +13,7 @@ use mesh30k_ledger::types::{AgentId, Hash, Scope};
 use mesh30k_types::command::MAX_SIGNED_COMMAND_BYTES;
 
 use super::MAX_BYTES;
+use crate::request::Request as _;
 use crate::samples::Message;
 use crate::strict::{choose, stable_json, strict};
 
@@ -22,16 +23,16 @@ pub fn heal_wire(bytes: &[u8]) {
         return;
     };
     match kind {
-        0 => drop(strict::<wire::Request>(bytes, MAX_SIGNED_COMMAND_BYTES)),
+        0 => drop(strict::<wire::HealRequest>(bytes, MAX_SIGNED_COMMAND_BYTES)),
         1 => {
             // A host's heal steps are forwarded to the operator as JSON, so they must survive a
             // JSON round trip.
-            if let Ok(steps) = postcard::from_bytes::<Vec<HealStep>>(bytes) {
+            if let Ok(steps) = wire::Order::decode_answer(bytes) {
                 let text = serde_json::to_vec(&steps).expect("they can be written");
                 assert!(stable_json::<Vec<HealStep>>(&text).is_some());
             }
         }
-        2 => drop(strict::<checkpoints::Request>(bytes, MAX_BYTES)),
+        2 => drop(strict::<checkpoints::ReplicaRequest>(bytes, MAX_BYTES)),
         _ => drop(strict::<Option<checkpoints::EncryptedCheckpoint>>(
             bytes, MAX_BYTES,
         )),
@@ -57,25 +58,26 @@ pub fn samples() -> Vec<(&'static str, Vec<u8>)> {
     vec![
         (
             "order",
-            encode(&(0_u8, wire::Request::Order(crate::orders::HEAL.clone()))),
+            encode(&(
+                0_u8,
+                wire::HealRequest::Order {
+                    signed: crate::orders::HEAL.clone(),
+                },
+            )),
         ),
-        (
-            "steps",
-            postcard::to_stdvec(&(1_u8, steps)).expect("they can be written"),
-        ),
+        ("steps", encode(&(1_u8, steps))),
         (
             "put",
-            encode(&(2_u8, checkpoints::Request::Put(sealed.clone()))),
+            encode(&(2_u8, checkpoints::ReplicaRequest::Put(sealed.clone()))),
         ),
         ("copy", encode(&(3_u8, Some(sealed)))),
     ]
 }
 
 pub(crate) fn messages() -> Vec<Message> {
-    vec![
-        Message::borsh::<wire::Request>("heal-request"),
-        Message::postcard::<Vec<HealStep>>("heal-answer"),
-        Message::borsh::<checkpoints::Request>("checkpoint-request"),
-        Message::borsh::<Option<checkpoints::EncryptedCheckpoint>>("checkpoint-answer"),
-    ]
+    let mut all = Message::table::<wire::HealRequest>("heal-request");
+    all.extend(Message::table::<checkpoints::ReplicaRequest>(
+        "checkpoint-request",
+    ));
+    all
 }

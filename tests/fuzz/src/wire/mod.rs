@@ -7,7 +7,7 @@ mod admission;
 #[path = "../../../../node/blobs/src/wire.rs"]
 pub mod blobs;
 pub mod conflicts;
-#[allow(dead_code)]
+#[allow(dead_code, unreachable_pub)]
 #[path = "../../../../node/membership/src/reachability/wire.rs"]
 mod dial_back;
 pub mod event;
@@ -34,11 +34,23 @@ use mesh30k_types::blob::TreeEntry;
 use mesh30k_types::failure::Failure;
 use mesh30k_types::output::OutputIndex;
 
+use crate::request::{Request, Table, Visitor};
 use crate::samples::Message;
 use crate::strict::{choose, strict};
 
 /// A size limit that exceeds the lane limits for these messages.
 const MAX_BYTES: usize = 1 << 20;
+
+/// Decodes bytes as the answer to each request of a table.
+struct Answers<'a>(&'a [u8]);
+
+impl Visitor for Answers<'_> {
+    fn request<T: Table, R: Request<T>>(&mut self) {
+        if let Ok(answer) = R::decode_answer(self.0) {
+            assert_eq!(R::answer(&answer), self.0);
+        }
+    }
+}
 
 /// Decodes block announcements, sync requests and responses, forwarded transactions, votes and
 /// complaints.
@@ -49,7 +61,7 @@ pub fn ledger_wire(bytes: &[u8]) {
     match kind {
         0 => drop(strict::<ledger::Announcement>(bytes, MAX_BYTES)),
         1 => drop(strict::<ledger::SyncRequest>(bytes, MAX_BYTES)),
-        2 => drop(strict::<ledger::SyncAnswer>(bytes, MAX_BYTES)),
+        2 => ledger::SyncRequest::visit(&mut Answers(bytes)),
         3 => drop(strict::<ledger::TxMessage>(bytes, MAX_BYTES)),
         4 => drop(strict::<ledger::SponsorAnswer>(bytes, MAX_BYTES)),
         _ => drop(strict::<ledger::ValidatorNotice>(bytes, MAX_BYTES)),
@@ -63,6 +75,7 @@ pub fn sector_wire(bytes: &[u8]) {
     };
     match kind {
         0 => {
+            sectors::ControlMessage::visit(&mut Answers(bytes));
             if let Some(sectors::ControlMessage::Notice(sectors::ControlNotice::Batch {
                 batch,
                 ..
@@ -99,24 +112,23 @@ pub fn messages() -> Vec<Message> {
         Message::borsh::<Evidence>("evidence"),
         Message::borsh::<Manifest>("snapshot-manifest"),
         Message::borsh::<ledger::Announcement>("block-announcement"),
-        Message::borsh::<ledger::SyncRequest>("sync-request"),
-        Message::borsh::<ledger::SyncAnswer>("sync-answer"),
-        Message::borsh::<ledger::TxMessage>("tx-request"),
-        Message::borsh::<ledger::SponsorAnswer>("tx-answer"),
         Message::borsh::<ledger::ValidatorNotice>("vote"),
-        Message::borsh::<sectors::ControlMessage>("control"),
         Message::borsh::<sectors::SectorGossip>("sector-gossip"),
         Message::borsh::<SectorEntry>("sector-entry"),
-        Message::borsh::<admission::Request>("admission-request"),
-        Message::borsh::<admission::Response>("admission-answer"),
         Message::borsh::<admission::TokenFormat>("invitation-token"),
-        Message::borsh::<blobs::Request>("blob-request"),
-        Message::borsh::<blobs::Response>("blob-answer"),
         Message::borsh::<BTreeMap<String, TreeEntry>>("directory-listing"),
         Message::borsh::<OutputIndex>("output-index"),
-        Message::postcard::<dial_back::DialBackRequest>("dial-back-request"),
-        Message::postcard::<dial_back::DialBackResponse>("dial-back-answer"),
     ];
+    all.extend(Message::table::<ledger::SyncRequest>("sync-request"));
+    all.extend(Message::table::<ledger::TxMessage>("tx-request"));
+    all.extend(Message::table::<sectors::ControlMessage>("control"));
+    all.extend(Message::table::<admission::AdmissionRequest>(
+        "admission-request",
+    ));
+    all.extend(Message::table::<blobs::BlobRequest>("blob-request"));
+    all.extend(Message::table::<dial_back::DialBackMessage>(
+        "dial-back-request",
+    ));
     all.extend(tasks::messages());
     all.extend(models::messages());
     all.extend(event::messages());

@@ -11,10 +11,9 @@ use mesh30k_tasks_core::models::{
     Endpoint, Format, Head, Load, Meter, Upload, check_request, estimate_prompt_tokens, read_form,
     write_form,
 };
-use wire::{
-    Batch, Consumption, ListedFile, MESSAGE_BYTES_MAX, Open, Read, Request, Response, Terms,
-};
+use wire::{Batch, Consumption, ListedFile, ModelRequest, Open, Read, Terms};
 
+use crate::lanes::MODEL;
 use crate::samples::Message;
 use crate::strict::{choose, strict};
 
@@ -25,19 +24,19 @@ pub fn model_wire(bytes: &[u8]) {
         return;
     };
     if kind == 0 {
-        if let Some(Request::Open(open, _)) = strict(bytes, MESSAGE_BYTES_MAX) {
+        if let Some(ModelRequest::Start { open, .. }) = strict(bytes, MODEL.max_body_bytes()) {
             let _ = Upload::new(open.body_bytes as usize, &open.body);
             let _ = check_request(open.endpoint, &open.body);
             let _ = read_form("multipart/form-data; boundary=-", &open.body);
             let _ = write_form(&open.body);
             assert!(estimate_prompt_tokens(&open.body) as usize <= open.body.len());
         }
-    } else if let Some(Response::Batch(Batch {
+    } else if let Some(Batch {
         head: Some(head),
         bytes,
         usage,
         ..
-    })) = strict(bytes, MESSAGE_BYTES_MAX)
+    }) = strict(bytes, MODEL.max_body_bytes())
     {
         let mut meter = Meter::new(head, 100, 25);
         let so_far = meter.feed(&bytes);
@@ -92,23 +91,20 @@ pub fn samples() -> Vec<(&'static str, Vec<u8>)> {
             "open",
             encode(&(
                 0_u8,
-                Request::Open(
+                ModelRequest::Start {
                     open,
-                    Read {
+                    read: Read {
                         id: 1,
                         index: 0,
                         tokens_max: 128,
                     },
-                ),
+                },
             )),
         ),
-        ("batch", encode(&(1_u8, Response::Batch(batch)))),
+        ("batch", encode(&(1_u8, batch))),
     ]
 }
 
 pub(crate) fn messages() -> Vec<Message> {
-    vec![
-        Message::borsh::<Request>("model-request"),
-        Message::borsh::<Result<Response, mesh30k_types::failure::Failure>>("model-answer"),
-    ]
+    Message::table::<ModelRequest>("model-request")
 }

@@ -21,14 +21,13 @@ use mesh30k_types::native::{Capacity, NativeJob, Outputs, ResourceRequest};
 use mesh30k_types::output::LogStream;
 pub use sandbox_error::SandboxError;
 use wire::{
-    AttestRequest, CheckpointRequest, ContextListRequest, ContextTicketRequest, ContextsRequest,
-    DataRequest, FilesRequest, HoldingsRequest, LogRequest, LogTailsRequest, MESSAGE_BYTES_MAX,
-    OfferFor, OfferRequest, OrderPayment, RanksRequest, Request, Reservation, ReservationId,
-    RunOrder, RunUsageRequest, TaskCall, UsageRequest,
+    DataRequest, LogRequest, MESSAGE_BYTES_MAX, OfferFor, OfferRequest, OrderPayment, Reservation,
+    ReservationId, RunOrder, TaskCall,
 };
 
 use super::blobs::Ticket;
 use crate::common::key;
+use crate::request::{Request, Table as _};
 use crate::samples::Message;
 use crate::strict::{choose, strict};
 use crate::world::CERTIFIED;
@@ -40,7 +39,7 @@ pub fn task_wire(bytes: &[u8]) {
         return;
     };
     if kind == 1 {
-        return drop(strict::<Answer<Watch>>(bytes, MESSAGE_BYTES_MAX));
+        return TaskCall::visit(&mut super::Answers(bytes));
     }
     let Some(TaskCall::Commands(batch)) = strict(bytes, MESSAGE_BYTES_MAX) else {
         return;
@@ -54,7 +53,7 @@ pub fn task_wire(bytes: &[u8]) {
     }
 }
 
-type Answer<R> = Result<<R as Request>::Answer, Failure>;
+type Answer<R> = <R as Request<TaskCall>>::Answer;
 
 fn check_order(RunOrder { work, payment, .. }: &RunOrder) {
     if let Some(payment) = payment.filter(|it| {
@@ -243,24 +242,7 @@ pub fn samples() -> Vec<(&'static str, Vec<u8>)> {
 }
 
 pub(crate) fn messages() -> Vec<Message> {
-    vec![
-        Message::borsh::<TaskCall>("task-request"),
-        Message::borsh::<Answer<OfferRequest>>("task-offer"),
-        Message::borsh::<Answer<Commands<RunOrder>>>("task-applied"),
-        Message::borsh::<Answer<Watch>>("task-changes"),
-        Message::borsh::<Answer<AttestRequest>>("task-attestation"),
-        Message::borsh::<Answer<LogTailsRequest>>("task-log-tails"),
-        Message::borsh::<Answer<CheckpointRequest>>("task-checkpoint"),
-        Message::borsh::<Answer<FilesRequest>>("task-files"),
-        Message::borsh::<Answer<RanksRequest>>("task-ranks"),
-        Message::borsh::<Answer<RunUsageRequest>>("task-run-usage"),
-        Message::borsh::<Frame>("job-frame"),
-        Message::borsh::<Answer<Reservation>>("task-reservation"),
-        Message::borsh::<Answer<HoldingsRequest>>("task-holdings"),
-        Message::borsh::<Answer<UsageRequest>>("task-usage"),
-        Message::borsh::<Answer<DataRequest>>("task-data"),
-        Message::borsh::<Answer<ContextsRequest>>("task-contexts"),
-        Message::borsh::<Answer<ContextTicketRequest>>("task-context-ticket"),
-        Message::borsh::<Answer<ContextListRequest>>("task-context-list"),
-    ]
+    let mut all = Message::table::<TaskCall>("task-request");
+    all.push(Message::borsh::<Frame>("job-frame"));
+    all
 }

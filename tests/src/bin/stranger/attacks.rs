@@ -206,8 +206,8 @@ pub(crate) async fn ask_without_reading(aim: &AttackTarget) -> Result<u64> {
         let ask = async {
             for id in 0..UNREAD_REQUESTS {
                 let request = match id % 8 {
-                    0 => SyncRequest::Manifest,
-                    _ => SyncRequest::Blocks {
+                    0 => SyncRequest::GetManifest,
+                    _ => SyncRequest::GetBlocks {
                         from: Height(1),
                         to: Height(32),
                     },

@@ -11,11 +11,12 @@ use libp2p::swarm::{NetworkBehaviour, SwarmEvent};
 use libp2p::{
     Multiaddr, PeerId, Stream, StreamProtocol, Swarm, SwarmBuilder, identify, noise, tcp, yamux,
 };
-use mesh30k_chain::{SyncAnswer, SyncRequest};
+use mesh30k_chain::{GetBlocks, GetTip, SyncRequest};
 use mesh30k_ledger::block::Block;
 use mesh30k_ledger::codec::{decode, encode};
 use mesh30k_ledger::finality::Certificate;
 use mesh30k_ledger::types::{Hash, Height};
+use mesh30k_runtime::request::Request;
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::timeout;
 
@@ -112,29 +113,27 @@ impl Peer {
         ))
     }
 
-    async fn sync(&self, request: &SyncRequest) -> Result<SyncAnswer> {
+    async fn sync<R: Request<SyncRequest>>(&self, request: R) -> Result<R::Answer> {
         let mut lane = self.lane("sync").await?;
-        lane.send(Kind::Request, 1, &encode(request)).await?;
+        lane.send(Kind::Request, 1, &encode::<SyncRequest>(&request.into()))
+            .await?;
         let (_, answer) = timeout(ENTRY_MAX, lane.answer()).await??;
         Ok(decode(&answer, answer.len())?)
     }
 
     /// Returns the height and id of the node's latest final block.
     pub(crate) async fn tip(&self) -> Result<(Height, Hash)> {
-        let SyncAnswer::Tip { height, block } = self.sync(&SyncRequest::Tip).await? else {
-            bail!("no tip")
-        };
-        Ok((height, block))
+        self.sync(GetTip).await
     }
 
     /// Returns the node's latest final block and its certificate.
     pub(crate) async fn last_block(&self) -> Result<(Block, Certificate)> {
         let (height, _) = self.tip().await?;
-        let request = SyncRequest::Blocks {
+        let request = GetBlocks {
             from: height,
             to: height,
         };
-        let SyncAnswer::Blocks(mut blocks) = self.sync(&request).await? else {
+        let Ok(mut blocks) = self.sync(request).await? else {
             bail!("no blocks")
         };
         blocks.pop().context("no block")

@@ -19,11 +19,14 @@ use mesh30k_ledger::finality_proof::FinalityProof;
 use mesh30k_ledger::signing::ChainContext;
 use mesh30k_ledger::state_receipt::StateReceipt;
 use mesh30k_ledger::types::{AccountId, NodeId, TimeMs};
-use mesh30k_membership::control::{ControlAnswer, ControlMessage, ControlRequest};
+use mesh30k_membership::control::{
+    ClockStamps, ControlMessage, GetClock, GetMeshClock, MeshOffset,
+};
 use mesh30k_membership::probe::network_name;
 use mesh30k_p2p::{Config, Control, Multiaddr, PeerClass, PeerClassifier, PeerId};
 use mesh30k_runtime::clock::{wall_ms, wall_us};
 use mesh30k_runtime::lanes;
+use mesh30k_runtime::request::Request as _;
 use mesh30k_tests::mesh::TestMesh;
 use mesh30k_tests::wait::{OUTCOME_TIMEOUT, wait_until};
 use mesh30k_types::time::TimeUs;
@@ -141,10 +144,13 @@ impl Intruder {
         self.runtime.spawn(async move {
             let mut askers = Vec::new();
             while let Some(inbound) = inbox.recv().await {
-                let Some(ControlMessage::Request(request)) = open(&mut codec, &inbound.body) else {
+                let Some(request) = open(&mut codec, &inbound.body) else {
                     continue;
                 };
-                let is_clock = matches!(request, ControlRequest::Clock | ControlRequest::MeshClock);
+                let is_clock = matches!(
+                    request,
+                    ControlMessage::GetClock | ControlMessage::GetMeshClock
+                );
                 let Some(reply) = inbound.reply.filter(|_| is_clock) else {
                     continue;
                 };
@@ -156,21 +162,16 @@ impl Intruder {
                         askers.len() - 1
                     });
                 let lie = TimeUs(wall_us() + ahead_us + 1_000_000 * nth as i64);
-                let answer = if request == ControlRequest::Clock {
-                    ControlAnswer::Clock {
-                        received: lie,
-                        answered: lie,
-                    }
-                } else {
-                    ControlAnswer::MeshClock {
-                        received: lie,
-                        answered: lie,
-                        offset_us: 0,
-                        skew_ppb: 0,
-                        bound_us: 0,
-                    }
+                let stamps = ClockStamps {
+                    received: lie,
+                    answered: lie,
                 };
-                reply.send(seal(&mut codec, &ControlMessage::Answer(answer)));
+                let answer = if request == ControlMessage::GetClock {
+                    GetClock::answer(&Some(stamps))
+                } else {
+                    GetMeshClock::answer(&Some((stamps, MeshOffset::default())))
+                };
+                reply.send(seal(&mut codec, answer.into()));
             }
         });
     }
@@ -179,7 +180,7 @@ impl Intruder {
     /// in mesh time.
     pub(super) fn mesh_time_error_ms(&self, number: u32) -> u64 {
         let mut codec = EnvelopeCodec::new(&self.context, OFFENDER_ID, 0);
-        let request = seal(&mut codec, &ControlMessage::Request(ControlRequest::Clock));
+        let request = seal(&mut codec, encode(&ControlMessage::GetClock));
         let peer = self.network.peers[&number.into()];
         let sent_ms = wall_ms();
         let asked = self
@@ -194,9 +195,9 @@ impl Intruder {
     }
 }
 
-fn seal(codec: &mut EnvelopeCodec, message: &ControlMessage) -> Bytes {
+fn seal(codec: &mut EnvelopeCodec, message: Vec<u8>) -> Bytes {
     codec
-        .seal(TimeUs(wall_us()), TimeUs(i64::MAX), encode(message))
+        .seal(TimeUs(wall_us()), TimeUs(i64::MAX), message)
         .encode()
         .unwrap()
         .into()

@@ -46,12 +46,12 @@ fn services(status: &Status) -> Vec<String> {
 /// Returns valid requests for the chain's tip, a block and a snapshot.
 fn sync_requests() -> Vec<(Lane, Vec<u8>)> {
     let requests = [
-        SyncRequest::Tip,
-        SyncRequest::Blocks {
+        SyncRequest::GetTip,
+        SyncRequest::GetBlocks {
             from: Height(1),
             to: Height(1),
         },
-        SyncRequest::Manifest,
+        SyncRequest::GetManifest,
     ];
     requests
         .iter()

@@ -3,12 +3,14 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use bytes::Bytes;
 use mesh30k_ledger::types::{ClusterId, NodeId, SectorId};
 use mesh30k_membership_core::heartbeat::{SignedHostBatch, VerifiedBatch, is_plausible_forward};
 use mesh30k_p2p::{Inbound, Inbox, PeerId, Permit, Reply, peer_span};
 use mesh30k_runtime::access::{self, Rule};
 use mesh30k_runtime::clock::{debounced_ahead_us, wall_us};
 use mesh30k_runtime::fair_queue::FairQueue;
+use mesh30k_runtime::request::Request as _;
 use mesh30k_runtime::supervise;
 use mesh30k_types::time::TimeUs;
 use mesh30k_types::wire::WireError;
@@ -17,8 +19,9 @@ use tokio_util::sync::CancellationToken;
 
 use super::{HeartbeatRelays, HostSignal};
 use crate::control::{
-    ControlAnswer, ControlMessage, ControlNotice, ControlRequest, DecodeError, LocalInbox,
-    MeshTransport, UNTIL_ANSWERED_US,
+    BreakerOrders, ClockStamps, ControlMessage, ControlNotice, DecodeError, FindHosts, FindSectors,
+    GetClock, GetDelta, GetHealth, GetMeshClock, GetSlis, GetTotals, LocalInbox, MeshTransport,
+    Ping, PollFeed, PollHealth, ProbeHost, WhoLeads,
 };
 use crate::failure_detector;
 use crate::mesh_ledger::MeshLedger;
@@ -65,19 +68,19 @@ pub(in crate::mesh) async fn serve(
 
 const fn rule_of(message: &ControlMessage) -> &'static Rule {
     match message {
-        ControlMessage::Request(ControlRequest::Clock | ControlRequest::MeshClock) => {
-            &access::CONTROL_CLOCK
-        }
-        ControlMessage::Request(ControlRequest::Feed { .. } | ControlRequest::Health { .. }) => {
-            &access::CONTROL_FEED
-        }
-        ControlMessage::Request(ControlRequest::WhoLeads(_)) => &access::CONTROL_LEADER,
-        ControlMessage::Request(ControlRequest::Delta { .. }) => &access::CONTROL_UPDATES,
-        ControlMessage::Request(ControlRequest::Search(_)) => &access::CONTROL_SEARCH,
-        ControlMessage::Request(ControlRequest::Probe(_)) => &access::CONTROL_PROBE,
-        ControlMessage::Request(ControlRequest::BreakerOrders(_)) => &access::CONTROL_BREAKERS,
-        ControlMessage::Request(ControlRequest::Slis { .. }) => &access::CONTROL_SLIS,
-        ControlMessage::Notice(_) | ControlMessage::Answer(_) => &access::CONTROL_HEARTBEATS,
+        ControlMessage::GetClock | ControlMessage::GetMeshClock => &access::CONTROL_CLOCK,
+        ControlMessage::PollFeed { .. }
+        | ControlMessage::GetHealth { .. }
+        | ControlMessage::PollHealth { .. } => &access::CONTROL_FEED,
+        ControlMessage::WhoLeads { .. } => &access::CONTROL_LEADER,
+        ControlMessage::GetDelta { .. } => &access::CONTROL_UPDATES,
+        ControlMessage::FindSectors { .. }
+        | ControlMessage::FindHosts { .. }
+        | ControlMessage::GetTotals => &access::CONTROL_SEARCH,
+        ControlMessage::Ping | ControlMessage::ProbeHost { .. } => &access::CONTROL_PROBE,
+        ControlMessage::BreakerOrders { .. } => &access::CONTROL_BREAKERS,
+        ControlMessage::GetSlis { .. } => &access::CONTROL_SLIS,
+        ControlMessage::Notice(_) => &access::CONTROL_HEARTBEATS,
     }
 }
 
@@ -130,7 +133,7 @@ impl Dispatcher {
                     tracing::debug!("ignored notice: the peer is not in the local ledger");
                 }
             }
-            (Ok(ControlMessage::Request(question)), Some(reply)) => {
+            (Ok(question), Some(reply)) => {
                 self.on_request(&peer, question, received_us, (reply, permit));
             }
             (Err(error), reply) => {
@@ -141,11 +144,7 @@ impl Dispatcher {
                     reply.refuse("invalid message for the control lane");
                 }
             }
-            (Ok(_), reply) => {
-                if let Some(reply) = reply {
-                    reply.refuse("unexpected message type");
-                }
-            }
+            (Ok(_), None) => {}
         }
     }
 
@@ -153,7 +152,7 @@ impl Dispatcher {
     fn on_request(
         &self,
         peer: &PeerId,
-        question: ControlRequest,
+        question: ControlMessage,
         received_us: i64,
         pending: (Reply, Permit),
     ) {
@@ -162,53 +161,87 @@ impl Dispatcher {
         let asker = self.post.roster().load().node_of(peer);
         let is_ordinary = self.post.is_ordinary();
         let answer = match question {
-            ControlRequest::MeshClock | ControlRequest::Health { .. } if is_ordinary => {
-                ControlAnswer::Refused("this node is not a hub or a validator".to_owned())
+            ControlMessage::Notice(_) => return pending.0.refuse("a notice has no answer"),
+            ControlMessage::GetMeshClock
+            | ControlMessage::GetHealth { .. }
+            | ControlMessage::PollHealth { .. }
+                if is_ordinary =>
+            {
+                return pending.0.refuse("this node is not a hub or a validator");
             }
-            ControlRequest::MeshClock => self.post.clock().answer(received_us),
-            ControlRequest::Clock => self.clock(TimeUs(received_us)),
-            ControlRequest::WhoLeads(sector) => {
-                ControlAnswer::Leads(self.sectors.coordinators().who_leads(sector))
+            ControlMessage::GetMeshClock => {
+                GetMeshClock::answer(&self.post.clock().answer(received_us))
             }
-            ControlRequest::Delta { sector, after } => {
+            ControlMessage::GetClock => GetClock::answer(&self.clock(TimeUs(received_us))),
+            ControlMessage::Ping => Ping::answer(&()),
+            ControlMessage::WhoLeads { sector } => {
+                WhoLeads::answer(&sectors.coordinators().who_leads(sector))
+            }
+            ControlMessage::BreakerOrders { orders } => {
+                BreakerOrders::answer(&sectors.health().exchange(orders, received))
+            }
+            ControlMessage::GetSlis { sector, window } => {
+                GetSlis::answer(&sectors.slis().store().excerpt(sector, received, window))
+            }
+            ControlMessage::GetDelta { sector, after } => {
                 return self.read_later(*peer, pending, move || {
-                    sectors.fetcher().answer(sector, after)
+                    GetDelta::answer(&sectors.fetcher().answer(sector, after))
                 });
             }
-            ControlRequest::Search(request) => {
-                return self.read_later(*peer, pending, move || sectors.search().answer(*request));
+            ControlMessage::FindSectors {
+                search,
+                requester,
+                limit,
+            } => {
+                return self.read_later(*peer, pending, move || {
+                    FindSectors::answer(&sectors.search().choose_sectors(&search, requester, limit))
+                });
             }
-            ControlRequest::BreakerOrders(theirs) => {
-                ControlAnswer::BreakerOrders(self.sectors.health().exchange(theirs, received))
+            ControlMessage::FindHosts {
+                sector,
+                search,
+                requester,
+                limit,
+            } => {
+                return self.read_later(*peer, pending, move || {
+                    let hosts = sectors.search();
+                    FindHosts::answer(&hosts.matching_hosts(sector, &search, requester, limit))
+                });
             }
-            ControlRequest::Probe(host) => {
+            ControlMessage::GetTotals => {
+                return self.read_later(*peer, pending, move || {
+                    GetTotals::answer(&sectors.search().own_totals())
+                });
+            }
+            ControlMessage::ProbeHost { host } => {
                 return self.reply_later(pending, async move {
-                    failure_detector::witness(sectors.post(), sectors.health(), asker, host).await
+                    let probe =
+                        failure_detector::witness(sectors.post(), sectors.health(), asker, host);
+                    ProbeHost::answer(&probe.await)
                 });
             }
-            ControlRequest::Feed {
+            ControlMessage::PollFeed {
                 sector,
                 term,
                 cursor,
             } => {
                 let host = asker.unwrap_or(NodeId(0));
                 return self.reply_later(pending, async move {
-                    sectors.feeds().answer(host, sector, term, cursor).await
+                    PollFeed::answer(&sectors.feeds().answer(host, sector, term, cursor).await)
                 });
             }
-            ControlRequest::Health { known, waits } => {
+            ControlMessage::GetHealth { known } => {
                 return self.reply_later(pending, async move {
-                    ControlAnswer::Health(sectors.health().bulletin(known, waits).await)
+                    GetHealth::answer(&sectors.health().bulletin(known, false).await)
                 });
             }
-            ControlRequest::Slis { sector, window } => ControlAnswer::Slis(Box::new(
-                self.sectors
-                    .slis()
-                    .store()
-                    .excerpt(sector, received, window),
-            )),
+            ControlMessage::PollHealth { known } => {
+                return self.reply_later(pending, async move {
+                    PollHealth::answer(&sectors.health().bulletin(known, true).await)
+                });
+            }
         };
-        self.reply(pending.0, answer);
+        self.post.reply(pending.0, answer);
     }
 
     /// Replies from a separate task. The permit is held until then, which bounds the number of such
@@ -216,11 +249,11 @@ impl Dispatcher {
     fn reply_later(
         &self,
         (reply, permit): (Reply, Permit),
-        answer: impl Future<Output = ControlAnswer> + Send + 'static,
+        answer: impl Future<Output = Bytes> + Send + 'static,
     ) {
-        let this = self.clone();
+        let post = self.post.clone();
         supervise::spawn("control-answer", async move {
-            this.reply(reply, answer.await);
+            post.reply(reply, answer.await);
             drop(permit);
         });
     }
@@ -230,35 +263,24 @@ impl Dispatcher {
     fn read_later(
         &self,
         peer: PeerId,
-        pending: (Reply, Permit),
-        read: impl FnOnce() -> ControlAnswer + Send + 'static,
+        (reply, permit): (Reply, Permit),
+        read: impl FnOnce() -> Bytes + Send + 'static,
     ) {
         let readers = Arc::clone(&self.readers);
         let post = self.post.clone();
         let prefix = post.control().prefix_of(&peer);
-        self.reply_later(pending, async move {
+        supervise::spawn("control-answer", async move {
             let Ok(_turn) = tokio::time::timeout(READ_WAIT, readers.acquire(peer, prefix, 1)).await
             else {
                 post.metrics().count_drops("control-reads", 1);
-                return ControlAnswer::Refused(format!(
-                    "this node was busy for {READ_WAIT:?}; ask another hub"
-                ));
+                return reply.busy();
             };
-            read()
+            post.reply(reply, read());
+            drop(permit);
         });
     }
 
-    fn reply(&self, reply: Reply, answer: ControlAnswer) {
-        match self
-            .post
-            .seal(&ControlMessage::Answer(answer), UNTIL_ANSWERED_US)
-        {
-            Some(bytes) => reply.send(bytes),
-            None => reply.refuse("the response is too large for one message"),
-        }
-    }
-
-    fn clock(&self, received: TimeUs) -> ControlAnswer {
+    fn clock(&self, received: TimeUs) -> Option<ClockStamps> {
         let is_validator = self
             .ledger
             .validators()
@@ -266,12 +288,12 @@ impl Dispatcher {
         if is_validator {
             let ahead_us = debounced_ahead_us();
             let answered = TimeUs(wall_us()).plus_us(ahead_us);
-            return ControlAnswer::Clock {
+            return Some(ClockStamps {
                 received: received.plus_us(ahead_us),
                 answered,
-            };
+            });
         }
-        ControlAnswer::Refused("this node is not a validator".to_owned())
+        None
     }
 
     fn on_notice(&self, from: NodeId, notice: ControlNotice) {

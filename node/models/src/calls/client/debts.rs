@@ -17,6 +17,7 @@ use mesh30k_ledger::query;
 use mesh30k_ledger::types::{NodeId, Purpose, Skill, TxId};
 use mesh30k_runtime::clock::monotonic;
 use mesh30k_runtime::private_file::FileError;
+use mesh30k_runtime::request::Request;
 use mesh30k_runtime::supervise::spawn;
 use mesh30k_tasks::engine::{Owner, drive};
 use mesh30k_tasks::{Services, now};
@@ -32,7 +33,7 @@ use super::allowances::Allowances;
 use super::directory::Server;
 use super::escrows::Escrows;
 use super::link::{Link, LinkError};
-use crate::calls::wire::{Request, Response, Terms};
+use crate::calls::wire::{GetReceipt, ModelRequest, Paid, Refusable, Terms};
 
 /// A payment starts at this many unpaid tokens, so that it is final before the host's credit runs
 /// out.
@@ -48,8 +49,6 @@ const ESCROW_MS: u64 = 600_000;
 const GIVE_UP_MS: u64 = 600_000;
 /// Delay before the host is asked again.
 const RETRY: Backoff = Backoff::from_millis(500, 30_000);
-/// It covers the host's wait for the payment's block.
-const REQUEST_TIMEOUT: Duration = Duration::from_secs(8);
 
 /// What this node owes one agent. A task pays it for as long as it exists.
 #[derive(Default)]
@@ -250,10 +249,8 @@ impl Debts {
         let tokens_max = payment.tokens_max;
         let release = match payment.release {
             Some(release) => release,
-            None => match self.ask(host, Request::Bill { terms, tokens_max }).await? {
-                Response::Receipt(Some(receipt))
-                    if self.is_payable(server, &receipt, tokens_max) =>
-                {
+            None => match self.ask(host, GetReceipt { terms, tokens_max }).await? {
+                Some(receipt) if self.is_payable(server, &receipt, tokens_max) => {
                     let purchase = Payer::purchase(
                         self.escrow_for(server, payment.purpose, &receipt)?,
                         &receipt,
@@ -262,20 +259,24 @@ impl Debts {
                     payment.billed_tokens = receipt.report.tokens;
                     drive(purchase, &self.services, payment).await?
                 }
-                Response::Receipt(None) => return Ok(()),
+                None => return Ok(()),
                 _ => return Err(LinkError::malformed().into()),
             },
         };
         payment.release = Some(release);
-        self.ask(host, Request::Paid { terms, release }).await?;
+        self.ask(host, Paid { terms, release }).await?;
         Ok(())
     }
 
     /// Sends a request about a payment. A refusal says nothing about the call that waits for the
     /// payment, so the host's code is dropped. Otherwise, the host could prevent both the failover
     /// and its own penalty.
-    async fn ask(&self, host: NodeId, request: Request) -> Result<Response, Failure> {
-        let response = self.link.send(host, request, REQUEST_TIMEOUT).await;
+    async fn ask<T>(
+        &self,
+        host: NodeId,
+        request: impl Request<ModelRequest, Answer = Refusable<T>> + Clone,
+    ) -> Result<T, Failure> {
+        let response = self.link.send(host, request).await;
         response.map_err(|error| Failure::unavailable(Failure::from(error).to_string()))
     }
 
@@ -349,8 +350,7 @@ impl Owner for Payment<'_> {
             let link = Arc::clone(&self.debts.link);
             let Server { host, terms, .. } = self.server;
             spawn("model-paid", async move {
-                link.send(host, Request::Paid { terms, release }, REQUEST_TIMEOUT)
-                    .await
+                link.send(host, Paid { terms, release }).await
             });
         }
         self.debts.escrows.write_ahead(event)

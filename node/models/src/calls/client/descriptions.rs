@@ -12,9 +12,9 @@ use mesh30k_types::failure::Failure;
 use tokio::sync::Semaphore;
 use tokio::time::{Instant, timeout_at};
 
-use super::directory::{DESCRIBE_TIMEOUT, LISTED_MAX};
+use super::directory::LISTED_MAX;
 use super::link::{Link, LinkError};
-use crate::calls::wire::{DESCRIBED_MAX, Request, Response, Subject};
+use crate::calls::wire::{DESCRIBED_MAX, DescribeAgents};
 
 /// Maximum number of concurrent searches. Each takes one of the places that model calls leave free
 /// on a host's lane.
@@ -81,11 +81,7 @@ impl Descriptions {
 
     async fn ask_page(&self, host: NodeId, page: &mut [&mut DescribedRow]) -> Result<(), Failure> {
         let agents = page.iter().map(|row| row.listed.agent).collect();
-        let request = Request::Describe(Subject::Agents(agents));
-        let Response::Agents(answers) = self.link.send(host, request, DESCRIBE_TIMEOUT).await?
-        else {
-            return Err(LinkError::malformed().into());
-        };
+        let answers = self.link.send(host, DescribeAgents { agents }).await?;
         for (row, answer) in page.iter_mut().zip(answers) {
             let Some(answer) = answer.filter(|answer| Some(answer.name) == row.listed.name) else {
                 continue;

@@ -24,7 +24,7 @@ use mesh30k_types::failure::{Failure, FailureCode};
 use parking_lot::Mutex;
 
 use super::link::Link;
-use crate::calls::wire::{Request, Response, Served, Subject, Terms};
+use crate::calls::wire::{DescribeModels, Served, Terms};
 
 /// A cached list of servers is refreshed in the background after the first time, and is not used
 /// after the second.
@@ -34,10 +34,9 @@ const EXPIRY_MS: u64 = 10_000;
 const LIST_MS: u64 = 2_000;
 /// Maximum number of hosts that are asked for their models, and of models per host.
 pub(super) const LISTED_MAX: usize = 128;
-pub(super) const DESCRIBE_TIMEOUT: Duration = Duration::from_secs(2);
-/// A call waits this long to learn which of several servers suits it. A slower host counts as not
-/// loaded.
-const ROUTING_TIMEOUT: Duration = Duration::from_millis(500);
+/// A call waits this long, besides the round trip, to learn which of several servers suits it. A
+/// slower host counts as not loaded.
+const ROUTING_TIME: Duration = Duration::from_millis(100);
 
 /// An agent that serves a model, and the price that this node pays it.
 #[derive(Clone, Copy, Debug)]
@@ -122,12 +121,7 @@ impl Directory {
             .take(LISTED_MAX)
             .map(|server| server.host)
             .collect();
-        let described = join_all(
-            hosts
-                .into_iter()
-                .map(|host| self.describe(host, DESCRIBE_TIMEOUT)),
-        )
-        .await;
+        let described = join_all(hosts.into_iter().map(|host| self.describe(host))).await;
         // A call uses the registry's id and price, which a restart may have changed.
         let is_listed = |row: &ModelRow| {
             let terms = Terms {
@@ -312,12 +306,7 @@ impl Directory {
         let records = search.matches(&registry, services.mesh.now());
         let named = records.iter().filter(|record| record.name.is_some());
         let hosts = hosts_to_ask(services.me(), named.map(|record| record.host).collect());
-        let described = join_all(
-            hosts
-                .into_iter()
-                .map(|host| self.describe(host, DESCRIBE_TIMEOUT)),
-        )
-        .await;
+        let described = join_all(hosts.into_iter().map(|host| self.describe(host))).await;
         let mut rows: Vec<ModelRow> = described.into_iter().flatten().map(|it| it.row).collect();
         // A host describes a new agent before the registry has it, but a call needs the registry.
         let registered: BTreeSet<_> = records
@@ -331,9 +320,15 @@ impl Directory {
         rows
     }
 
-    async fn describe(&self, host: NodeId, timeout: Duration) -> Vec<Description> {
-        let request = Request::Describe(Subject::Models);
-        let Ok(Response::Models(served)) = self.link.send(host, request, timeout).await else {
+    async fn describe_quickly(&self, host: NodeId) -> Vec<Description> {
+        let limit = ROUTING_TIME + self.context.services.mesh.post().round_trip_timeout(host);
+        tokio::time::timeout(limit, self.describe(host))
+            .await
+            .unwrap_or_default()
+    }
+
+    async fn describe(&self, host: NodeId) -> Vec<Description> {
+        let Ok(served) = self.link.send(host, DescribeModels).await else {
             return Vec::new();
         };
         let services = &self.context.services;
@@ -444,12 +439,7 @@ impl Directory {
             .take(LISTED_MAX)
             .map(|server| server.host)
             .collect();
-        let described = join_all(
-            hosts
-                .into_iter()
-                .map(|host| self.describe(host, ROUTING_TIMEOUT)),
-        )
-        .await;
+        let described = join_all(hosts.into_iter().map(|host| self.describe_quickly(host))).await;
         let mut models = BTreeMap::new();
         for description in described.into_iter().flatten() {
             if description.row.name == address.name {

@@ -4,11 +4,10 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use bytes::Bytes;
-use mesh30k_ledger::codec::{decode, encode};
 use mesh30k_ledger::types::{AgentId, NodeId};
 use mesh30k_p2p::{MAX_IN_FLIGHT, RequestError};
 use mesh30k_runtime::lanes;
+use mesh30k_runtime::request::{CallOptions, Request, call_with};
 use mesh30k_tasks::Services;
 use mesh30k_tasks::attached::one_line;
 use mesh30k_types::failure::Failure;
@@ -17,7 +16,7 @@ use tokio::sync::Semaphore;
 use tokio::time::{Instant, sleep};
 
 use crate::calls::ModelHost;
-use crate::calls::wire::{MESSAGE_BYTES_MAX, Request, Response};
+use crate::calls::wire::{ModelRequest, Refusable};
 
 /// Maximum number of open calls to one host. The rest of the lane's capacity is for bills and model
 /// lists.
@@ -75,25 +74,26 @@ impl Link {
             .reworded(one_line)
     }
 
-    /// Sends a request and waits up to `timeout` for the response. It waits for room if the lane is
-    /// full.
-    pub(super) async fn send(
-        &self,
-        host: NodeId,
-        request: Request,
-        timeout: Duration,
-    ) -> Result<Response, LinkError> {
-        let agent = if let Request::Open(open, _) = &request {
-            Some(open.terms.agent)
-        } else {
-            None
+    /// Sends a request and waits for the answer. It waits for room if the lane is full.
+    pub(super) async fn send<T, R>(&self, host: NodeId, request: R) -> Result<T, LinkError>
+    where
+        R: Request<ModelRequest, Answer = Refusable<T>> + Clone,
+    {
+        let message: ModelRequest = request.clone().into();
+        let (agent, lane) = match &message {
+            ModelRequest::Start { open, .. } => (Some(open.terms.agent), None),
+            ModelRequest::Piece { piece, .. } if piece.len() > MAIN_BYTES_MAX => {
+                (None, Some(lanes::MODEL.bulk()))
+            }
+            _ => (None, None),
         };
         let refused = |failure| LinkError::Refused(self.believe(host, agent, failure));
         if host == self.services.me() {
-            return Box::pin(self.own.answer(Some(host), request))
-                .await
-                .map_err(refused);
+            let answer = Box::pin(self.own.answer(Some(host), message)).await;
+            let answer = R::decode_answer(&answer.map_err(refused)?);
+            return answer.map_err(|_| LinkError::malformed())?.map_err(refused);
         }
+
         let peer = self.services.ledger.reader().roster().peer_of(host);
         let peer =
             peer.ok_or_else(|| LinkError::Unreachable("the node is not registered".to_owned()))?;
@@ -102,32 +102,25 @@ impl Link {
                 "the node was removed from the mesh".to_owned(),
             ));
         }
-        let body = Bytes::from(encode(&request));
-        let lane = if body.len() > MAIN_BYTES_MAX {
-            lanes::MODEL.bulk()
-        } else {
-            lanes::MODEL
+
+        let options = CallOptions {
+            lane,
+            ..CallOptions::default()
         };
-        let deadline = Instant::now() + timeout;
-        let bytes = loop {
-            match self
-                .services
-                .control
-                .request(peer, lane, body.clone(), timeout)
-                .await
-            {
+        let deadline = Instant::now() + R::SERVICE_TIME;
+        loop {
+            match call_with(&self.services.control, peer, request.clone(), options).await {
+                Ok(answer) => return answer.map_err(refused),
                 Err(RequestError::Busy | RequestError::QueueFull { .. })
                     if Instant::now() < deadline => {}
                 Err(error @ RequestError::Unsupported) => {
                     return Err(LinkError::Refused(Failure::unavailable(error.to_string())));
                 }
-                sent => break sent.map_err(|error| LinkError::Unreachable(error.to_string()))?,
+                Err(RequestError::Malformed { .. }) => return Err(LinkError::malformed()),
+                Err(error) => return Err(LinkError::Unreachable(error.to_string())),
             }
             sleep(RETRY_PAUSE).await;
-        };
-        let response: Result<Response, Failure> =
-            decode(&bytes, MESSAGE_BYTES_MAX).map_err(|_| LinkError::malformed())?;
-        response.map_err(refused)
+        }
     }
 }
 

@@ -30,14 +30,13 @@ use mesh30k_types::failure::{Failure, FailureCode, Retry};
 use tokio::sync::mpsc::Sender;
 use tokio::time::{Instant, sleep_until};
 
-use self::exchange::READ_TIMEOUT;
 use super::answer::Update;
 use super::directory::Server;
 use super::link::{LinkError, RETRY_PAUSE};
 use super::reservation::Reservation;
 use super::{ModelCall, Shared};
 use crate::calls::host::MEASURED_TOKENS_MIN;
-use crate::calls::wire::{Batch, CallId, Completed, Consumption, Request, Response};
+use crate::calls::wire::{Batch, CallId, Close, Completed, Consumption, READ_TIME};
 
 /// Maximum number of servers that one call tries.
 const SERVERS_MAX: usize = 5;
@@ -414,7 +413,7 @@ impl Attempt<'_> {
         let id = self.id;
         let closing = spawn("model-close", async move {
             let _place = place;
-            link.send(host, Request::Close(id), READ_TIMEOUT).await
+            link.send(host, Close { id }).await
         });
         // An answer that this node has cut off also costs its prompt, and the tokens that were on
         // their way.
@@ -427,7 +426,7 @@ impl Attempt<'_> {
                 completion_tokens: counted.completion_tokens.saturating_add(CREDIT_TOKENS),
             };
             match closing.await {
-                Ok(Ok(Response::Closed(usage, consumption))) => {
+                Ok(Ok((usage, consumption))) => {
                     // The first batch may have been on its way.
                     if self.usage.tokens() == 0 {
                         self.consumption = consumption;
@@ -454,7 +453,7 @@ impl Attempt<'_> {
             let batch = session
                 .unless_cancelled(Box::pin(self.read(index)))
                 .await??;
-            if asked.elapsed() >= READ_TIMEOUT {
+            if asked.elapsed() >= READ_TIME {
                 // No payment could reach the host during the gap, and its backoff may outlast the
                 // host's patience.
                 self.unpaid_since = None;

@@ -10,6 +10,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use bytes::Bytes;
 use futures::FutureExt as _;
 use mesh30k_api::jobs::JobKind;
 use mesh30k_ledger::codec::encode;
@@ -19,6 +20,7 @@ use mesh30k_p2p::{Inbound, Inbox};
 use mesh30k_runtime::access;
 use mesh30k_runtime::clock::monotonic;
 use mesh30k_runtime::inbound::decode;
+use mesh30k_runtime::request::Request as _;
 use mesh30k_runtime::supervise::spawn;
 use mesh30k_sandbox::StartGate;
 use mesh30k_tasks::Services;
@@ -39,8 +41,8 @@ use self::call::Call;
 use self::generation::Generation;
 pub(super) use self::generation::MEASURED_TOKENS_MIN;
 use super::wire::{
-    Batch, CallId, Consumption, DESCRIBED_MAX, Described, Open, Read, Request, Response, Served,
-    Subject, Terms,
+    Batch, CallId, Close, Consumption, DESCRIBED_MAX, DescribeAgents, DescribeModels, Described,
+    GetReceipt, ModelRequest, Open, Paid, Piece, Read, Served, Start, Terms,
 };
 use crate::files::Catalog;
 
@@ -103,7 +105,7 @@ impl ModelHost {
             .run_until_cancelled(inbox.recv())
             .await
         {
-            let Some(request) = decode::<Request>(&mut inbound) else {
+            let Some(request) = decode::<ModelRequest>(&mut inbound) else {
                 continue;
             };
             let permit = inbound
@@ -118,7 +120,7 @@ impl ModelHost {
                 continue;
             };
             let admitted = permit.map(|permit| (permit, request));
-            let is_open = matches!(admitted, Ok((_, Request::Open(..))));
+            let is_open = matches!(admitted, Ok((_, ModelRequest::Start { .. })));
             let host = Arc::clone(&self);
             let mut respond = Box::pin(async move {
                 let response = match admitted {
@@ -131,7 +133,8 @@ impl ModelHost {
                     }
                     Err(failure) => Err(failure),
                 };
-                reply.send(encode(&response).into());
+                reply
+                    .send(response.unwrap_or_else(|refusal| encode(&Err::<(), _>(refusal)).into()));
             });
             // A call is entered before the next message is read. Otherwise its `Close` could
             // overtake it, and the call would keep a slot although its client has gone.
@@ -146,8 +149,8 @@ impl ModelHost {
     pub(super) async fn answer(
         self: &Arc<Self>,
         from: Option<NodeId>,
-        request: Request,
-    ) -> Result<Response, Failure> {
+        request: ModelRequest,
+    ) -> Result<Bytes, Failure> {
         let unknown = || Failure::unavailable("the requester is not registered");
         let id = from.ok_or_else(unknown)?;
         if id != self.services.me() && self.services.is_leaving(id)? {
@@ -155,20 +158,22 @@ impl ModelHost {
         }
         let node = || self.services.node(id).ok_or_else(unknown);
         Ok(match request {
-            Request::Describe(Subject::Models) => Response::Models(self.describe_models(&node()?)),
-            Request::Describe(Subject::Agents(agents)) => {
-                Response::Agents(self.describe_agents(&node()?, &agents))
+            ModelRequest::DescribeModels => {
+                DescribeModels::answer(&Ok(self.describe_models(&node()?)))
             }
-            Request::Open(open, read) => {
+            ModelRequest::DescribeAgents { agents } => {
+                DescribeAgents::answer(&Ok(self.describe_agents(&node()?, &agents)))
+            }
+            ModelRequest::Start { open, read } => {
                 let is_complete = open.body.len() == open.body_bytes as usize;
                 self.open(&node()?, read.id, open)?;
                 if is_complete {
-                    Response::Batch(self.read(id, read).await?)
+                    Start::answer(&self.read(id, read).await.map(Some))
                 } else {
-                    Response::Accepted
+                    Start::answer(&Ok(None))
                 }
             }
-            Request::Upload {
+            ModelRequest::Piece {
                 id: call,
                 offset,
                 piece,
@@ -179,19 +184,15 @@ impl ModelHost {
                     .get_mut(&(id, call))
                     .ok_or_else(gone)?
                     .add_piece(offset as usize, &piece, monotonic())?;
-                Response::Accepted
+                Piece::answer(&Ok(()))
             }
-            Request::Read(read) => Response::Batch(self.read(id, read).await?),
-            Request::Close(call) => {
-                let (usage, consumption) = self.close((id, call), false);
-                Response::Closed(usage, consumption)
+            ModelRequest::Read(read) => Read::answer(&self.read(id, read).await),
+            ModelRequest::Close { id: call } => Close::answer(&Ok(self.close((id, call), false))),
+            ModelRequest::GetReceipt { terms, tokens_max } => {
+                GetReceipt::answer(&self.bill(node()?.account, terms, tokens_max))
             }
-            Request::Bill { terms, tokens_max } => {
-                Response::Receipt(self.bill(node()?.account, terms, tokens_max)?)
-            }
-            Request::Paid { terms, release } => {
-                self.on_paid(node()?.account, terms, release).await?;
-                Response::Accepted
+            ModelRequest::Paid { terms, release } => {
+                Paid::answer(&self.on_paid(node()?.account, terms, release).await)
             }
         })
     }

@@ -13,7 +13,7 @@ use mesh30k_ledger::types::{AgentId, Capabilities, Hash, NodeId};
 use mesh30k_membership::mesh::MeshHandle;
 use mesh30k_membership_core::registry::{Breadth, RegistryView, Search};
 use mesh30k_p2p::Control;
-use mesh30k_runtime::lanes;
+use mesh30k_runtime::request::{Request, call};
 use mesh30k_runtime::supervise::spawn_blocking;
 use mesh30k_tasks_core::contexts::{PIN_PREFIX, check_size};
 use mesh30k_types::agent_name::AgentName;
@@ -22,12 +22,11 @@ use mesh30k_types::failure::Failure;
 use tokio::time::timeout;
 
 use super::error::ContextError;
-use crate::wire::{ContextTicketRequest, Request, TaskCall};
+use crate::wire::{ContextTicketRequest, Refusable, TaskCall};
 
 /// Maximum number of hosts that one round asks.
 const ASKED_MAX: usize = 8;
 const SEARCH_TIMEOUT: Duration = Duration::from_secs(2);
-const TICKET_TIMEOUT: Duration = Duration::from_secs(10);
 const TICKET_LIFETIME: Duration = Duration::from_secs(24 * 3_600);
 
 /// The parts of the node that contexts use to reach other nodes.
@@ -172,28 +171,21 @@ impl Peers {
             .collect()
     }
 
-    pub(super) async fn ask<R: Request>(
+    pub(super) async fn ask<T>(
         &self,
         node: NodeId,
-        request: R,
-        wait: Duration,
-    ) -> Result<R::Answer, Failure> {
+        request: impl Request<TaskCall, Answer = Refusable<T>>,
+    ) -> Result<T, Failure> {
         let peer = self
             .ledger
             .reader()
             .roster()
             .peer_of(node)
             .ok_or_else(|| Failure::unavailable("it is not registered"))?;
-        let answer = self
-            .control
-            .request(
-                peer,
-                lanes::TASK,
-                encode::<TaskCall>(&request.into()).into(),
-                wait,
-            )
-            .await;
-        R::decode_answer(&answer.map_err(|error| Failure::unavailable(error.to_string()))?)
+        call(&self.control, peer, request)
+            .await
+            .map_err(|error| Failure::unavailable(error.to_string()))?
+            .map_err(|refusal| refusal.claimed_by_peer(false))
     }
 
     /// Asks the sender for a ticket. Another node's ticket also shows that it has not cancelled the
@@ -210,7 +202,7 @@ impl Peers {
             return self.grant(source, signed).await.map_err(refused);
         }
         match self
-            .ask(source, ContextTicketRequest(signed.clone()), TICKET_TIMEOUT)
+            .ask(source, ContextTicketRequest(signed.clone()))
             .await
             .map_err(refused)?
         {

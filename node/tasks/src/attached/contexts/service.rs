@@ -32,7 +32,6 @@ const ROUND_RETRY_PAUSE: Duration = Duration::from_millis(500);
 /// Interval between rounds without a cause. They find the switches that a network partition has
 /// hidden.
 const ROUND_INTERVAL_MS: u64 = 15_000;
-const ANSWER_TIMEOUT: Duration = Duration::from_secs(2);
 const RETRY_PAUSE: Duration = Duration::from_secs(3);
 /// Maximum number of events in one answer. The next round brings the rest.
 const SWITCHES_MAX: usize = 4;
@@ -150,9 +149,7 @@ impl ContextService {
         let listed = if host == self.peers.mesh.me() {
             self.list(self.peers.ledger.wallet().account())
         } else {
-            self.peers
-                .ask(host, ContextListRequest, ANSWER_TIMEOUT)
-                .await?
+            self.peers.ask(host, ContextListRequest).await?
         };
         let roster = self.peers.ledger.reader().roster();
         let rows = listed.into_iter().map(|(agent, name, context)| ContextRow {
@@ -236,7 +233,7 @@ impl ContextService {
         let asked = monotonic();
         let mut answers: FuturesUnordered<_> = hosts
             .into_iter()
-            .map(|host| self.peers.ask(host, request.clone(), ANSWER_TIMEOUT))
+            .map(|host| self.peers.ask(host, request.clone()))
             .collect();
         let mut elsewhere = Vec::new();
         while let Some(answer) = answers.next().await {

@@ -6,18 +6,16 @@ use std::time::Duration;
 
 use mesh30k_ledger::types::NodeId;
 use mesh30k_runtime::supervise::spawn;
-use mesh30k_tasks_core::reservations::LONG_POLL_MS;
 use mesh30k_tasks_core::run::CallError;
 use mesh30k_tasks_core::schedule::CandidateId;
 use mesh30k_tasks_core::spec::Program;
 use mesh30k_types::failure::Failure;
 use tokio::time::sleep;
 
-use crate::requester::context::{CALL_TIMEOUT, Context};
+use crate::requester::context::Context;
 use crate::requester::funding::Funding;
 use crate::wire::{OfferFor, Reservation, ReservationId, ReservationState, UnreserveRequest};
 
-const POLL_TIMEOUT: Duration = Duration::from_millis(LONG_POLL_MS).saturating_add(CALL_TIMEOUT);
 /// The shortest interval between two polls, for a host that does not hold them.
 const POLL_PAUSE: Duration = Duration::from_secs(1);
 
@@ -59,7 +57,7 @@ impl Drop for HeldReservation {
         let context = Arc::clone(&self.context);
         let request = UnreserveRequest(self.id);
         spawn("task-release", async move {
-            context.call(host, request, CALL_TIMEOUT).await.is_ok()
+            context.call(host, request).await.is_ok()
         });
     }
 }
@@ -110,8 +108,5 @@ async fn poll(
     if host == context.services.me() {
         return Ok(context.executor.reserve(host, reservation).await?);
     }
-    Ok(context
-        .call(host, reservation.clone(), POLL_TIMEOUT)
-        .await?
-        == ReservationState::Granted)
+    Ok(context.call(host, reservation.clone()).await? == ReservationState::Granted)
 }

@@ -1,7 +1,6 @@
 //! The messages of one call to its host, and their retries during a network gap.
 
-use std::time::Duration;
-
+use mesh30k_runtime::request::Request;
 use mesh30k_tasks_core::models::{
     FIRST_PIECE_BYTES, INLINE_BYTES_MAX, next_piece_bytes, transfer_time_max,
 };
@@ -11,13 +10,8 @@ use tokio::time::{Instant, sleep};
 use super::super::link::{LinkError, RETRY_PAUSE};
 use super::{Attempt, Session};
 use crate::calls::listed_file;
-use crate::calls::wire::{Batch, Open, Read, Request, Response};
+use crate::calls::wire::{Batch, ModelRequest, Open, Piece, READ_TIME, Read, Refusable, Start};
 use crate::calls::{Fallback, GAP_MAX};
-
-/// Timeout of a read. The host responds within a second.
-pub(super) const READ_TIMEOUT: Duration = Duration::from_secs(4);
-/// Timeout of a repeated read. It lets a large batch pass the host's slow uplink.
-const RETRY_TIMEOUT: Duration = Duration::from_secs(20);
 
 impl Attempt<'_> {
     /// Gets one batch. The first read also opens the call.
@@ -27,20 +21,16 @@ impl Attempt<'_> {
             index,
             tokens_max: self.reservation.covered.completion_tokens,
         };
-        let response = if index == 0 {
-            self.open(read).await?
+        if index == 0 {
+            self.open(read).await
         } else {
-            self.ask(Request::Read(read), 0).await?
-        };
-        let Response::Batch(batch) = response else {
-            return Err(LinkError::malformed().into());
-        };
-        Ok(batch)
+            self.ask(read).await
+        }
     }
 
-    /// Sends the request, and makes the first read. `Open` is not repeated, because the host may
-    /// have started the call.
-    async fn open(&self, read: Read) -> Result<Response, Failure> {
+    /// Sends the request, and makes the first read. `Start` is not repeated, because the host
+    /// may have started the call.
+    async fn open(&self, read: Read) -> Result<Batch, Failure> {
         let Session { shared, call, .. } = self.session;
         let is_inline = call.body.len() <= INLINE_BYTES_MAX;
         let services = &shared.context.services;
@@ -65,16 +55,15 @@ impl Attempt<'_> {
             },
             body_bytes: call.body.len() as u32,
         };
-        let timeout = READ_TIMEOUT + transfer_time_max(open.body.len());
-        let response = shared
+        let first = shared
             .link
-            .send(self.server.host, Request::Open(open, read), timeout)
+            .send(self.server.host, Start { open, read })
             .await?;
         if is_inline {
-            return Ok(response);
+            return first.ok_or_else(|| LinkError::malformed().into());
         }
         self.upload(&call.body).await?;
-        self.ask(Request::Read(read), 0).await
+        self.ask(read).await
     }
 
     async fn upload(&self, body: &[u8]) -> Result<(), Failure> {
@@ -95,14 +84,11 @@ impl Attempt<'_> {
             let offset = (body.len() - rest.len()) as u32;
             let (piece, after) = rest.split_at(piece_bytes.min(rest.len()));
             let started = Instant::now();
-            self.ask(
-                Request::Upload {
-                    id: self.id,
-                    offset,
-                    piece: piece.to_vec(),
-                },
-                piece.len(),
-            )
+            self.ask(Piece {
+                id: self.id,
+                offset,
+                piece: piece.to_vec(),
+            })
             .await?;
             piece_bytes = next_piece_bytes(piece.len(), started.elapsed());
             rest = after;
@@ -110,18 +96,19 @@ impl Attempt<'_> {
         Ok(())
     }
 
-    /// Sends a message that carries `bytes` of the request. Repeats it during a gap, unless the
-    /// call can fail over.
-    async fn ask(&self, request: Request, bytes: usize) -> Result<Response, Failure> {
+    /// Sends a message. Repeats it during a gap, unless the call can fail over.
+    async fn ask<T>(
+        &self,
+        request: impl Request<ModelRequest, Answer = Refusable<T>> + Clone,
+    ) -> Result<T, Failure> {
         let started = Instant::now();
-        let mut timeout = READ_TIMEOUT;
         let mut must_stay = self.meter.is_some();
         loop {
-            let sent = self.session.shared.link.send(
-                self.server.host,
-                request.clone(),
-                timeout + transfer_time_max(bytes),
-            );
+            let sent = self
+                .session
+                .shared
+                .link
+                .send(self.server.host, request.clone());
             let error = match sent.await {
                 Ok(response) => return Ok(response),
                 Err(error) => error,
@@ -140,11 +127,10 @@ impl Attempt<'_> {
             // A gap shows as silence. A host that closes the connection has probably stopped, and
             // lost the call.
             must_stay =
-                must_stay || (started.elapsed() >= READ_TIMEOUT && !self.has_other_server().await);
+                must_stay || (started.elapsed() >= READ_TIME && !self.has_other_server().await);
             if !must_stay {
                 return Err(error.into());
             }
-            timeout = RETRY_TIMEOUT;
             sleep(RETRY_PAUSE).await;
         }
     }
