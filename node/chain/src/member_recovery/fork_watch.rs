@@ -24,7 +24,8 @@ use crate::snapshot_trust::{KnownMember, known_members, unconfirmed_operators};
 const TROUBLED_INTERVAL_MS: u64 = 3_000;
 /// An idle ledger makes a block every 5 s.
 const SILENCE_MS: u64 = 6_000;
-/// The time in which a guest that has dialled this node must name and prove its branch.
+/// The time in which a guest that has dialled this node must name and prove its branch, besides
+/// the round trip.
 const GUEST_TIMEOUT: Duration = Duration::from_secs(3);
 /// Maximum number of addresses that outlive an abandoned ledger.
 const CONTACTS_MAX: usize = 32;
@@ -141,7 +142,7 @@ async fn recoveries_of_guests(ledger: &LedgerHandle) -> Result<Vec<PeerBranch>, 
     for guest in ledger.control().guests() {
         // A new member's contacts are guests to it, and must prove the whole history.
         let limit = if guest.direction == Direction::Inbound {
-            GUEST_TIMEOUT
+            GUEST_TIMEOUT + guest.round_trip_timeout
         } else {
             PROOF_TIMEOUT
         };

@@ -16,8 +16,9 @@ use super::is_no_match;
 use crate::events::{self, EventRequest, EventsError, Started};
 use crate::wallet::Wallet;
 
-/// Confirmation timeout for cluster leads and coordinators, which normally confirm immediately.
-const CONFIRM_WITHIN: Duration = Duration::from_secs(1);
+/// Confirmation timeout for cluster leads and coordinators, which normally confirm immediately. It
+/// covers two hops of 300 ms with a retransmission.
+const CONFIRM_WITHIN: Duration = Duration::from_secs(2);
 
 /// Result of one cascade step.
 #[derive(Clone, Debug, Serialize)]

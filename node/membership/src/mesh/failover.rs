@@ -24,6 +24,8 @@ const FAILOVER_MS: u64 = 8_000;
 /// schedule work for an event's target time.
 const SETTLE: Duration = Duration::from_secs(1);
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
+/// The time that a node has to show that it is back. An event must not wait for a whole dial.
+const ASK_TIME: Duration = Duration::from_millis(500);
 /// Inverse of the tolerated fraction of orphaned agents (1 %). An agent is orphaned if it has no
 /// coordinator or cluster lead. An event is delayed only above this fraction.
 const NEGLIGIBLE: usize = 100;
@@ -154,14 +156,12 @@ impl MeshHandle {
     /// Returns whether a node has resumed its role. A connection is not enough: a restarted node
     /// holds no role until it has synchronised its sector.
     async fn is_back(&self, node: NodeId, sector: SectorId) -> bool {
-        // The caller repeats the question, and must not wait for a dial.
-        if !self.post().reaches(node) {
-            if let Some(peer) = self.roster().peer_of(node) {
-                self.post().control().connect(peer).ok();
-            }
-            return false;
+        let post = self.post();
+        let mut limit = ASK_TIME;
+        if post.reaches(node) {
+            limit += post.round_trip_timeout(node);
         }
-        let answer = self.post().ask(node, WhoLeads { sector }).await;
-        matches!(answer, Ok(Some(said)) if Some(said.coordinator) == self.coordinator_of(sector))
+        let answer = tokio::time::timeout(limit, post.ask(node, WhoLeads { sector })).await;
+        matches!(answer, Ok(Ok(Some(said))) if Some(said.coordinator) == self.coordinator_of(sector))
     }
 }

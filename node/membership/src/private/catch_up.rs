@@ -13,12 +13,14 @@ use mesh30k_p2p::{Control, PeerId, RequestError};
 use mesh30k_runtime::request::call;
 use mesh30k_runtime::shared_tick;
 use tokio::sync::watch;
-use tokio::time::{sleep, timeout};
+use tokio::time::{Instant, sleep, timeout};
 
 use super::wire::{Check, Membership};
 
-/// A member that is not connected after this time counts as away.
+/// A member whose dials fail for this long counts as away.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
+/// The same while a dial is pending. Connecting takes about five round trips.
+const DIAL_TIMEOUT: Duration = Duration::from_secs(4);
 /// Bounds the delay that a connected member can cause by not answering.
 const CHECK_TIMEOUT: Duration = Duration::from_secs(10);
 const CHECK_RETRY_PAUSE: Duration = Duration::from_millis(200);
@@ -111,26 +113,22 @@ async fn first_answer<F>(
 where
     F: Future<Output = Result<Membership, RequestError>>,
 {
+    let started = Instant::now();
     let answer = async {
         loop {
-            match send().await {
-                Ok(response) => return response,
-                Err(error) => tracing::debug!(%error, "a member has not told its height yet"),
+            let patience = match send().await {
+                Ok(membership) => return Some(membership),
+                Err(_) if is_connected() => CHECK_TIMEOUT,
+                Err(RequestError::Timeout { .. }) => DIAL_TIMEOUT,
+                Err(_) => CONNECT_TIMEOUT,
+            };
+            if started.elapsed() >= patience {
+                return None;
             }
             sleep(CHECK_RETRY_PAUSE).await;
         }
     };
-    let patience = async {
-        sleep(CONNECT_TIMEOUT).await;
-        if is_connected() {
-            sleep(CHECK_TIMEOUT.saturating_sub(CONNECT_TIMEOUT)).await;
-        }
-    };
-    tokio::select! {
-        biased;
-        response = answer => Some(response),
-        () = patience => None,
-    }
+    timeout(CHECK_TIMEOUT, answer).await.ok()?
 }
 
 /// Returns whether the ledger reaches `target` without stalling.

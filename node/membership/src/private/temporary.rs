@@ -19,7 +19,7 @@ use super::wire::{Check, Membership};
 
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// Time that a stopping node waits for its removal. Slurm kills a job 30 s after SIGTERM.
-const LEAVE_TIMEOUT: Duration = Duration::from_secs(10);
+const LEAVE_TIMEOUT: Duration = Duration::from_secs(20);
 const CONFIRM_INTERVAL: Duration = Duration::from_millis(500);
 
 /// The reason why a temporary member may still be listed after it has stopped.

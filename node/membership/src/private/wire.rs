@@ -11,8 +11,9 @@ use mesh30k_ledger::types::{ChainId, Hash, Height, MemberName, NodeId, Round, Ti
 use mesh30k_runtime::request::MEMORY_TIME;
 use mesh30k_runtime::{lanes, requests};
 
-/// Time that a member waits for an application to become final.
-pub(super) const APPLY_TIMEOUT: Duration = Duration::from_secs(10);
+/// Time that a member waits for an application to become final. With distant validators and slow
+/// disks, a write takes up to 15 s.
+pub(super) const APPLY_TIMEOUT: Duration = Duration::from_secs(20);
 
 requests! {
     /// A request on the admission lane. A member refuses it if it cannot decide now.

@@ -26,7 +26,7 @@ use super::wire::{
 };
 
 /// After this timeout the outcome of a proposal is unknown, and the requester retries.
-const COMMIT_TIMEOUT: Duration = Duration::from_secs(5);
+const COMMIT_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Reads and writes the conflict log of a sector that this node coordinates.
 pub(super) struct LogWriter<'a> {

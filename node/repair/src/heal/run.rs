@@ -27,7 +27,7 @@ use crate::conflicts::ConflictHandle;
 const HOSTS_MAX: usize = 48;
 const CONTEXTS_MAX: usize = 64;
 /// Time to wait for a failover. It is long enough for an election and a lease expiry.
-const FAILOVER_TIMEOUT: Duration = Duration::from_secs(10);
+const FAILOVER_TIMEOUT: Duration = Duration::from_secs(15);
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
 
 /// One heal run over a scope.

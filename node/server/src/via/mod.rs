@@ -43,7 +43,7 @@ const ROUTE: &str = "/v1/via/{member}/{*path}";
 const BUSY_WAIT: Duration = Duration::from_secs(15);
 /// How long it waits for a connection, which a node that has just started or woken up does not have
 /// yet.
-const OFFLINE_WAIT: Duration = Duration::from_secs(3);
+const OFFLINE_WAIT: Duration = Duration::from_secs(5);
 const RETRY_PAUSE: Duration = Duration::from_millis(100);
 
 /// The head of a request. The head of its response is a status and a [`Content`].

@@ -38,7 +38,7 @@ const RETRY_PAUSE_MAX: Duration = Duration::from_secs(5);
 /// The longest that detaching waits for the ledger.
 const RECONCILE_TIMEOUT: Duration = Duration::from_secs(5);
 /// The longest that attaching waits for the ledger and the registry.
-const PUBLISH_TIMEOUT: Duration = Duration::from_secs(10);
+const PUBLISH_TIMEOUT: Duration = Duration::from_secs(20);
 const PUBLISH_POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// A node whose last block is older than this may still be catching up.
 const BLOCK_AGE_MS_MAX: u64 = 10_000;

@@ -53,8 +53,9 @@ use crate::executor::{Executor, Origin};
 use crate::services::{Services, now};
 use crate::wire::{Delivery, RunOrder};
 
-/// Time to wait for an escrow or a payment to become final on this node.
-const LEDGER_WAIT: Duration = Duration::from_secs(3);
+/// Time to wait for an escrow or a payment to become final on this node, which may be distant
+/// and have a slow disk. It is below the service time of the requests that wait.
+const LEDGER_WAIT: Duration = Duration::from_secs(6);
 /// A watch is held for at most this long, whatever its requester asks.
 const HOLD_MAX: Duration = Duration::from_secs(10);
 const SWEEP_EVERY: Duration = Duration::from_secs(2);
