@@ -331,6 +331,21 @@ async fn dropped_or_refused_reply_reports_reason() {
 }
 
 #[tokio::test]
+async fn distance_does_not_count_against_the_service_time() {
+    let mut distant = config(1, TransportKind::Net);
+    distant.link_delays = "600-600".parse().unwrap();
+    let a = start(distant).await;
+    let b = Node::new(2, TransportKind::Net).await;
+    echo(b.control.accept(ECHO).unwrap());
+    a.control.add_address(b.id(), b.address.clone()).unwrap();
+
+    // This includes the dial and the opening of the stream.
+    let service_time = Duration::from_millis(500);
+    let answer = a.control.request(b.id(), ECHO, Bytes::new(), service_time);
+    assert_eq!(answer.await, Ok(Bytes::new()));
+}
+
+#[tokio::test]
 async fn late_response_after_timeout_is_harmless() {
     let (a, b) = pair(TransportKind::Memory).await;
     let mut inbox = b.control.accept(ECHO).unwrap();
