@@ -56,6 +56,8 @@ struct Holder {
     requests: Vec<(Range<u64>, u64)>,
     /// The time at which the holder last delivered its oldest request.
     advanced_ms: u64,
+    /// The time that this request took, up to the stall timeout.
+    response_ms: u64,
     /// The times and sizes of its recent deliveries.
     deliveries: VecDeque<(u64, u64)>,
     available: u64,
@@ -236,6 +238,7 @@ impl Plan {
                 holder.record_delivery(now_ms, bytes);
                 if is_oldest {
                     holder.advanced_ms = now_ms;
+                    holder.response_ms = self.stall_ms.min(now_ms - sent_ms);
                 }
                 if node == self.origin {
                     self.origin_bytes_per_ms
@@ -276,12 +279,14 @@ impl Plan {
         self.stall_ms / 5
     }
 
-    /// The time that a request waits behind earlier ones does not count.
+    /// The usual wait behind other requests does not count. On a full link, hedging would only add
+    /// duplicates, which make further requests late.
     fn is_late(&self, now_ms: u64, holder: &Holder) -> bool {
         let Some((_, sent_ms)) = holder.requests.first() else {
             return false;
         };
-        now_ms >= holder.advanced_ms.max(*sent_ms) + self.late_ms()
+        let due_ms = holder.advanced_ms.max(sent_ms + holder.response_ms);
+        now_ms >= due_ms + self.late_ms()
     }
 
     /// Returns the first missing range that is not about to arrive.
