@@ -46,12 +46,18 @@ pub fn options() -> Options {
     options
 }
 
-/// Checks that a database has its first `synced` batches and no gap, without changing a file.
-/// Returns its default column family for reading, or `None` if there is no database yet.
+/// Checks that a database has its column `families`, its first `synced` batches and no gap, without
+/// changing a file. Returns its default column family for reading, or `None` if there is no
+/// database yet.
 ///
 /// # Errors
 /// Returns [`StoreError::Corrupt`] if the database is damaged.
-pub fn verify(path: &Path, options: &Options, synced: u64) -> Result<Option<DB>, StoreError> {
+pub fn verify(
+    path: &Path,
+    options: &Options,
+    families: &[&str],
+    synced: u64,
+) -> Result<Option<DB>, StoreError> {
     // Without this file, RocksDB would create an empty database over the existing one.
     let current = path.join("CURRENT");
     if !current.try_exists().map_err(unreadable)? {
@@ -64,16 +70,42 @@ pub fn verify(path: &Path, options: &Options, synced: u64) -> Result<Option<DB>,
     }
 
     let db = DB::open_for_read_only(options, path, false).map_err(|e| error_from("open", &e))?;
-    Tally::read(&db)?.check(synced)?;
+    let batches = Tally::read(&db)?.check(synced)?;
+    // A crash may have interrupted the creation of an empty database.
+    if batches > 0 && !families.is_empty() {
+        refuse_lost_families(path, options, families)?;
+    }
     Ok(Some(db))
+}
+
+/// Fails if a truncated manifest lacks a column family. RocksDB would create an empty one.
+fn refuse_lost_families(
+    path: &Path,
+    options: &Options,
+    families: &[&str],
+) -> Result<(), StoreError> {
+    let found = DB::list_cf(options, path).map_err(|e| error_from("open", &e))?;
+    for name in families {
+        if !found.iter().any(|family| family == name) {
+            return Err(StoreError::Corrupt {
+                reason: format!("column family {name} is missing"),
+            });
+        }
+    }
+    Ok(())
 }
 
 /// Like [`verify`], but also drops a torn tail of the manifest. The database must not be in use.
 ///
 /// RocksDB accepts a manifest whose last record is short, but not one whose last record ends in
 /// unwritten sectors. So this removes their zeros, and puts them back if that does not help.
-pub fn recover(path: &Path, options: &Options, synced: u64) -> Result<Option<DB>, StoreError> {
-    let damage = match verify(path, options, synced) {
+pub fn recover(
+    path: &Path,
+    options: &Options,
+    families: &[&str],
+    synced: u64,
+) -> Result<Option<DB>, StoreError> {
+    let damage = match verify(path, options, families, synced) {
         Err(damage @ StoreError::Corrupt { .. }) => damage,
         verified => return verified,
     };
@@ -88,7 +120,7 @@ pub fn recover(path: &Path, options: &Options, synced: u64) -> Result<Option<DB>
 
     tracing::info!(manifest = %manifest.display(), zeros, "dropping a torn tail");
     resize(&manifest, written_bytes)?;
-    let verified = verify(path, options, synced);
+    let verified = verify(path, options, families, synced);
     if verified.is_err() {
         resize(&manifest, content.len())?;
     }

@@ -106,7 +106,7 @@ impl RocksStore {
         let options = database_options(memory);
         let mark = Mark(path.join(MARK_FILE));
         let synced_batches = mark.read()?;
-        recovery::recover(path, &options, synced_batches)?;
+        recovery::recover(path, &options, &Table::ALL.map(Table::name), synced_batches)?;
 
         let mut lru = LruCacheOptions::default();
         lru.set_capacity(memory.block_cache_bytes);
@@ -158,7 +158,8 @@ impl RocksStore {
         let tables = column_families(&cache, memory);
         let mut options = database_options(memory);
         options.create_if_missing(false);
-        recovery::recover(scratch, &options, Mark(scratch.join(MARK_FILE)).read()?)?;
+        let synced = Mark(scratch.join(MARK_FILE)).read()?;
+        recovery::recover(scratch, &options, &Table::ALL.map(Table::name), synced)?;
         let db = DB::open_cf_descriptors_read_only(&options, scratch, tables, false);
         let db = Arc::new(db.map_err(|e| error_from("open", &e))?);
         Ok(Self {

@@ -107,8 +107,8 @@ pub(crate) fn verify(path: &Path, access: Access) -> Result<Option<(DB, Descript
 
     let options = options().map_err(|error| StoreError::database(path, error))?;
     let opened = match access {
-        Access::Shared => recovery::verify(path, &options, synced),
-        Access::Exclusive => recovery::recover(path, &options, synced),
+        Access::Shared => recovery::verify(path, &options, &[], synced),
+        Access::Exclusive => recovery::recover(path, &options, &[], synced),
     };
     let Some(db) = opened.map_err(failed)? else {
         return Ok(None);

@@ -301,3 +301,18 @@ fn truncated_blob_file_is_refused() {
     fs::write(blob.unwrap(), "").unwrap();
     assert!(matches!(open(home.path()), Err(StoreError::Corrupt { .. })));
 }
+
+#[test]
+fn manifest_that_has_lost_a_table_is_refused() {
+    let folder = scratch();
+    write(&open(folder.path()).unwrap(), Table::Misc, 0, vec![7], true);
+    let current = fs::read_to_string(folder.path().join("CURRENT")).unwrap();
+    let manifest = folder.path().join(current.trim_end());
+    let bytes = fs::read(&manifest).unwrap();
+    let name_at = bytes.windows(4).position(|name| name == b"misc").unwrap();
+    fs::write(manifest, &bytes[..name_at]).unwrap();
+    assert!(matches!(
+        open(folder.path()),
+        Err(StoreError::Corrupt { .. })
+    ));
+}
