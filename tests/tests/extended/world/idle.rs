@@ -46,7 +46,7 @@ fn measure(create: fn(&[Site], &[Site]), validators: usize, others: usize) -> Tr
         let role = if status.leader == status.node {
             "leader"
         } else {
-            &status.role
+            status.role.as_str()
         };
         println!("| {} of {} | {role} | {gb:.1} |", site.name, sites.len());
         monthly_gb.push(gb);
