@@ -33,8 +33,9 @@ use super::view::Now;
 use super::warm_up::WarmUp;
 use super::wire::{AnswerCount, Message};
 
-/// Timeout for the first reports from newly subscribed sectors.
-const WAIT_US: i64 = 2_000_000;
+/// Timeout for the first reports from newly subscribed sectors. Both sides may have to open a
+/// stream first, which makes five round trips.
+const WAIT_US: i64 = 4_000_000;
 /// Shorter timeout, used once at least one sector has reported. One report is enough for a plan,
 /// and the other sectors' coordinators may be dead.
 const PARTIAL_WAIT_US: i64 = 400_000;
