@@ -168,8 +168,17 @@ impl SyncServer {
         {
             return Ok(votes);
         }
-        Ok(match self.stored(height)? {
-            Some(stored) => Votes::Certified(Box::new(stored.certificate)),
+        let certificate = match self.stored(height)? {
+            Some(stored) => Some(stored.certificate),
+            None => self
+                .ledger
+                .reader()
+                .store()
+                .anchor(height)
+                .map_err(|error| SyncError(error.to_string()))?,
+        };
+        Ok(match certificate {
+            Some(certificate) => Votes::Certified(Box::new(certificate)),
             None => Votes::Pending(Vec::new()),
         })
     }

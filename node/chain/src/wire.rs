@@ -54,7 +54,8 @@ requests! {
         GetTip -> (Height, Hash);
         /// Requests an inclusive range of final blocks. The answer may have fewer.
         GetBlocks { from: Height, to: Height } -> Result<Blocks, Pruned>, within DISK_TIME;
-        /// Requests the votes or the certificate for this height.
+        /// Requests the votes or the certificate for this height. For a pruned block, the answer is
+        /// the last earlier certificate that the peer has kept.
         GetVotes { height: Height } -> Votes;
         /// Requests the manifest of a certified snapshot.
         GetManifest -> Option<ManifestPart>, within SNAPSHOT_TIME;

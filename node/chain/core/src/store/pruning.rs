@@ -5,12 +5,17 @@
 //!
 //! The node keeps carbon totals, and the receipts of its own and its clients' transactions: see
 //! [`super::history`].
+//!
+//! It also keeps *anchors*: the certificate of the first block of each Raft term, and of the first
+//! after a long pause. A validator that is restored from a snapshot forks the chain at such a block,
+//! so a node that returns on the other branch can still see the fork.
 
 use std::collections::BTreeSet;
 use std::sync::atomic::Ordering;
 
 use mesh30k_consensus::storage::{ScanLimit, StoreError, Table, Write, WriteBatch};
 use mesh30k_ledger::codec::{decode, encode};
+use mesh30k_ledger::finality::{Certificate, Header};
 use mesh30k_ledger::operation::Operation;
 use mesh30k_ledger::query;
 use mesh30k_ledger::transaction::SignedTransaction;
@@ -27,6 +32,10 @@ use crate::share::Shares;
 const PRUNED_BELOW_KEY: &[u8] = b"ledger/pruned-below";
 /// Key prefix of the accounts whose history is kept. The rest of the key is the account.
 const KEPT_ACCOUNT_PREFIX: &[u8] = b"ledger/kept-account/";
+/// Key prefix of the anchors. The rest of the key is the height.
+const ANCHOR_PREFIX: &[u8] = b"ledger/anchor/";
+/// A validator that is restored with its memory stays in its term, but its blocks show a pause.
+const ANCHOR_PAUSE_MS: u64 = 60_000;
 /// Maximum number and size of the blocks in one batch, so that pruning does not delay a commit for
 /// long.
 const BATCH: ScanLimit = ScanLimit {
@@ -155,6 +164,17 @@ impl LedgerStore {
         }
         // This follows the deletions, because it writes some of the index entries again.
         self.keep_history(&mut batch, &expired, &own_transactions)?;
+        let first_kept = self.block(next)?;
+        let children = expired.iter().skip(1).chain(&first_kept);
+        for (parent, child) in expired.iter().zip(children) {
+            if is_anchor(&parent.block.header, &child.block.header) {
+                batch.put(
+                    Table::Misc,
+                    anchor_key(child.block.header.height),
+                    encode(&child.certificate),
+                );
+            }
+        }
         batch.put(Table::Misc, PRUNED_BELOW_KEY.to_vec(), encode(&next));
         // A carbon report must see either a block or its rollup.
         let _writing = self.commit.write();
@@ -162,6 +182,23 @@ impl LedgerStore {
         self.growth_bytes
             .fetch_sub(block_bytes(entries.writes()), Ordering::Relaxed);
         Ok(true)
+    }
+
+    /// Returns the last anchor up to `height`, if that block has been pruned.
+    pub fn anchor(&self, height: Height) -> Result<Option<Certificate>, StoreError> {
+        if height >= self.pruned_below()? {
+            return Ok(None);
+        }
+        let end = anchor_key(height.next());
+        let Some((_, bytes)) = self
+            .kv
+            .last(Table::Misc, ANCHOR_PREFIX, Some(end.as_slice()))?
+        else {
+            return Ok(None);
+        };
+        decode(&bytes, bytes.len())
+            .map(Some)
+            .map_err(|error| corrupt("an anchor", &error))
     }
 
     /// Returns by how many bytes the stored blocks and their indexes have grown since the store was
@@ -287,6 +324,15 @@ fn list_entries(list: &mut WriteBatch, stored: &StoredBlock) {
         .map(SignedTransaction::id)
         .collect();
     put_block(list, stored, &ids);
+}
+
+fn is_anchor(parent: &Header, block: &Header) -> bool {
+    (parent.epoch, parent.round, parent.term) != (block.epoch, block.round, block.term)
+        || block.time.since_ms(parent.time) >= ANCHOR_PAUSE_MS
+}
+
+fn anchor_key(height: Height) -> Vec<u8> {
+    [ANCHOR_PREFIX, height.0.to_be_bytes().as_slice()].concat()
 }
 
 fn kept_account_key(account: &AccountId) -> Vec<u8> {

@@ -9,7 +9,7 @@ use mesh30k_ledger::genesis::Genesis;
 use mesh30k_ledger::types::Height;
 use proptest::prelude::*;
 
-use crate::export::{account, genesis, key, pay, whole};
+use crate::export::{account, finalise_after, genesis, key, pay, whole};
 
 /// The time between two blocks made by `pay`.
 const BLOCK_MS: u64 = 100;
@@ -66,6 +66,18 @@ fn latest_blocks_are_kept_whatever_their_age() {
     }
     prune_all(&store);
     assert_eq!(store.pruned_below().unwrap(), Height(6));
+}
+
+#[test]
+fn certificate_of_the_block_at_which_a_fork_would_start_is_kept() {
+    let (genesis, _disk, store) = start(0);
+    for pause_ms in [BLOCK_MS, BLOCK_MS, 3_600_000, BLOCK_MS, BLOCK_MS] {
+        finalise_after(&store, &genesis, &key(9), pause_ms, Vec::new());
+    }
+    prune_all(&store);
+    let anchors =
+        [2, 3, 4, 5].map(|height| store.anchor(Height(height)).unwrap().map(|it| it.height.0));
+    assert_eq!(anchors, [None, Some(3), Some(3), None]);
 }
 
 #[test]
