@@ -170,16 +170,13 @@ impl JoinedNode {
     }
 
     fn exists(&self) -> bool {
-        self.folder.config_file().exists() || self.folder.has_spare_copies()
+        // A node that was moved while it ran may have written a last file to the old path.
+        self.folder.config_file().exists() || !datadir::lacks_node(self.folder.path())
     }
 
     /// Returns the error to show if the record names a data directory that no longer exists.
     pub(crate) fn moved() -> Option<UsageError> {
-        let folder = Self::read()?.folder;
-        // A node that was moved while it ran may have written a last file to the old path.
-        if folder.config_file().exists() || !datadir::lacks_node(folder.path()) {
-            return None;
-        }
+        let folder = Self::read().filter(|node| !node.exists())?.folder;
         Some(UsageError(format!(
             "the node's directory {} no longer exists; if you moved it, run \
              `mesh30k join --dir NEW`. If it is lost, run `mesh30k node restore BACKUP`, or start \
