@@ -15,6 +15,8 @@ import time
 
 NOBODY = 65534
 WAIT_S = 60
+# Shorter than the wait for this script, so that a failure shows the terminal.
+TERMINAL_WAIT_S = 45
 
 
 def serve(port):
@@ -87,14 +89,16 @@ def use_terminal(*command):
     def expect(words):
         seen = b""
         while words not in seen:
-            assert select.select([terminal], [], [], WAIT_S)[0], f"no {words} in {seen}"
+            assert select.select([terminal], [], [], TERMINAL_WAIT_S)[0], f"no {words} in {seen}"
             seen += os.read(terminal, 1 << 16)
 
     expect(b"$ ")
     fcntl.ioctl(terminal, termios.TIOCSWINSZ, struct.pack("HHHH", 31, 97, 0, 0))
     os.write(terminal, b"until [ \"$(stty size)\" = '31 97' ]; do sleep 0.1; done; echo re$((1+1))sized\n")
     expect(b"re2sized")
-    os.write(terminal, b"python3 -c 'import time; print(6 * 7, \"waits\", flush=True); time.sleep(600)'\n")
+    # Python handles a signal that arrives just before a sleep only after that sleep.
+    program = b'import time; print(6 * 7, "waits", flush=True); [time.sleep(1) for _ in range(600)]'
+    os.write(terminal, b"python3 -c '" + program + b"'\n")
     expect(b"42 waits")
     os.write(terminal, b"\x03")
     expect(b"KeyboardInterrupt")
