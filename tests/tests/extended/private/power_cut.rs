@@ -149,8 +149,10 @@ fn three_validators_survive_power_cuts_with_torn_tails() {
         thread::scope(|scope| {
             // Other writes are in flight when the power fails.
             scope.spawn(|| {
-                while shell.run(&["invite"]).code == Some(0) && has_power.load(Ordering::Relaxed) {
-                    std::hint::spin_loop();
+                while has_power.load(Ordering::Relaxed) {
+                    if shell.run(&["invite"]).code != Some(0) {
+                        break;
+                    }
                 }
             });
             let proposed = members[1].shell.run(&["gov", "propose", "text", &text]);
