@@ -191,11 +191,11 @@ impl Operation {
     }
 
     /// Returns the account that sends this operation when the keys of `own` sign it.
-    pub const fn sender(&self, own: AccountId) -> AccountId {
-        if self.needs_operators() {
-            AccountId::OPERATORS
-        } else {
-            own
+    pub fn sender(&self, own: AccountId) -> AccountId {
+        match self {
+            Self::Freeze(freeze) => AccountId::of_scope(freeze.scope),
+            Self::Thaw(thaw) => AccountId::of_scope(thaw.scope),
+            _ => own,
         }
     }
 }

@@ -7,7 +7,7 @@ use clap::Args;
 use mesh30k_api::transactions::TransactionRow;
 use mesh30k_client::wallet::WalletError;
 use mesh30k_ledger::operation::{Freeze as FreezeOperation, Operation, Thaw as ThawOperation};
-use mesh30k_ledger::types::{AccountId, Scope, SpanMs};
+use mesh30k_ledger::types::{Scope, SpanMs};
 use mesh30k_membership_core::freeze::HALTED_AFTER_MS;
 
 use crate::exit::RefusedError;
@@ -93,8 +93,8 @@ fn send(session: &Session, key: &str, op: Operation) -> Result<Option<Transactio
     if session.is_dry_run() || session.is_offline() {
         return session.submit(key, op);
     }
-    session.warn_of_superseded(AccountId::OPERATORS)?;
     let wallet = session.wallet(key)?;
+    session.warn_of_superseded(op.sender(wallet.account()))?;
     let status = wallet.client().status()?;
     let now = status.mesh_time();
     let is_stalled =

@@ -154,7 +154,9 @@ impl Session {
         let shown = path.display();
         // A rejection is only a warning, because the state may change before the file is submitted.
         let simulated = file.simulate(&client)?;
-        if !simulated.succeeded && tx.nonce == client.account(&tx.account)?.next_nonce {
+        let is_next = matches!(tx.op, Operation::Freeze(_))
+            || tx.nonce == client.account(&tx.account)?.next_nonce;
+        if !simulated.succeeded && is_next {
             note(format_args!(
                 "Warning: the ledger would reject this transaction now: {}.",
                 simulated.outcome

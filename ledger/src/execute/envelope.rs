@@ -4,6 +4,7 @@ use std::borrow::Cow;
 
 use super::growth::{self, Quote};
 use crate::block::{MAX_BLOCK_WEIGHT, MAX_TRANSACTIONS};
+use crate::features::freeze::highest_command_nonce;
 use crate::features::grants;
 use crate::key_policy::KeyPolicy;
 use crate::operation::{Effect, Operation};
@@ -170,11 +171,18 @@ pub(crate) fn authorize(
     }
     let found = tx.nonce;
     let expected = account.map_or(0, |account| account.nonce);
-    match found.cmp(&expected) {
-        std::cmp::Ordering::Less => Err(Rejection::Replayed { found, expected }.into()),
-        std::cmp::Ordering::Greater => Err(Rejection::NonceAhead { found, expected }.into()),
-        std::cmp::Ordering::Equal => Ok(()),
+    let highest = if is_command {
+        highest_command_nonce(expected, working.now)
+    } else {
+        expected
+    };
+    if found < expected {
+        return Err(Rejection::Replayed { found, expected }.into());
     }
+    if found > highest {
+        return Err(Rejection::NonceAhead { found, expected }.into());
+    }
+    Ok(())
 }
 
 /// Returns an account's key policy. Prefers the stored policy, then the policy in the transaction.
@@ -240,7 +248,7 @@ fn check_keys(
     Ok(())
 }
 
-/// Increments the nonce and charges the fee. Returns the amount paid, and a rejection if the full
+/// Uses up the nonce and charges the fee. Returns the amount paid, and a rejection if the full
 /// fee could not be paid.
 fn charge(
     working: &mut WorkingState<'_>,
@@ -258,7 +266,7 @@ fn charge(
         )
         .map(Cow::into_owned);
     }
-    account.nonce = account.nonce.saturating_add(1);
+    account.nonce = tx.nonce.saturating_add(1);
 
     let own = account.balance;
     let (payer, balance) = match tx.sponsor {

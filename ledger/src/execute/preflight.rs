@@ -239,7 +239,7 @@ pub fn urgency(
 ) -> Result<Urgency, StateError> {
     let tx = &signed.tx;
     let urgency = Urgency::claimed_by(&signed.tx.op);
-    // Only the operators can send a command, and one that fails still holds up their next.
+    // Only the operators can send a command, and one that fails still outranks older ones.
     if matches!(urgency, Urgency::None | Urgency::Order) {
         return Ok(urgency);
     }
@@ -336,6 +336,9 @@ fn keyed(
 /// During a global freeze, a frozen transaction waits, unless it holds up one of its sender's
 /// exempt transactions, such as a vote. It is then selected, so that the ledger rejects it and
 /// uses up its nonce.
+///
+/// Only the first valid freeze or thaw is selected, because they are free. Otherwise the operators
+/// could raise the base fee, and keep out a vote against them.
 pub fn select(
     state: &dyn StateRead,
     now: TimeMs,
@@ -367,7 +370,13 @@ pub fn select(
                 Ok(()) => {
                     let Digests { bytes, id, .. } = digests;
                     let weight = signed.tx.weight();
-                    if selection.included.len() >= MAX_TRANSACTIONS
+                    let is_second_command = signed.tx.op.needs_operators()
+                        && selection
+                            .included
+                            .iter()
+                            .any(|it| it.tx.op.needs_operators());
+                    if is_second_command
+                        || selection.included.len() >= MAX_TRANSACTIONS
                         || bytes > room
                         || weight > weight_room
                     {

@@ -6,9 +6,12 @@ use std::cmp::Ordering;
 use std::fmt;
 use std::str::FromStr;
 
-use super::{Hash, serde_as_text};
+use super::{Hash, Scope, serde_as_text};
+use crate::codec::encode;
 
 const PREFIX: Hrp = Hrp::parse_unchecked("ftns");
+/// The start of the operators' account ids. The longest encoding of a scope fills the rest.
+const OPERATORS_PREFIX: &[u8] = b"mesh30k ops";
 
 /// An account id. Its text form has a checksum that catches typos.
 #[derive(Clone, Copy, PartialEq, Eq, std::hash::Hash, BorshSerialize, BorshDeserialize)]
@@ -62,9 +65,23 @@ pub enum AddressError {
 }
 
 impl AccountId {
-    /// The sender of every freeze and thaw. No key derives this id, and the operators sign for it.
-    /// Its nonce counts their commands, so that each executes once and in order.
-    pub const OPERATORS: Self = Self(*b"mesh30k operators v1");
+    /// Returns the sender of every freeze and thaw of `scope`. No key derives this id, and the
+    /// operators sign for it.
+    pub fn of_scope(scope: Scope) -> Self {
+        let source = [OPERATORS_PREFIX, &encode(&scope)].concat();
+        let mut bytes = [0; 20];
+        for (to, from) in bytes.iter_mut().zip(source) {
+            *to = from;
+        }
+        Self(bytes)
+    }
+
+    /// The inverse of [`Self::of_scope`]. Returns `None` for any other account.
+    pub fn scope(&self) -> Option<Scope> {
+        let mut rest = self.0.strip_prefix(OPERATORS_PREFIX)?;
+        let scope = Scope::deserialize_reader(&mut rest).ok()?;
+        rest.iter().all(|byte| *byte == 0).then_some(scope)
+    }
 
     /// Creates an id from the first 20 bytes of a hash.
     pub fn from_hash(hash: &Hash) -> Self {

@@ -21,8 +21,10 @@ use mesh30k_ledger::records::{Due, Globals};
 use mesh30k_ledger::rejection::Rejection;
 use mesh30k_ledger::signing::KeyedSignature;
 use mesh30k_ledger::state::StateRead as _;
+use mesh30k_ledger::transaction::SignedTransaction;
 use mesh30k_ledger::types::{
-    AgentId, ClusterId, EscrowId, Hash, NodeId, ProposalId, Scope, SectorId, TimeMs, Uftns,
+    AccountId, AgentId, ClusterId, EscrowId, Hash, NodeId, ProposalId, Scope, SectorId, TimeMs,
+    Uftns,
 };
 
 fn propose(parameter: Parameter, value: u64) -> Operation {
@@ -261,6 +263,73 @@ fn commands_need_no_funds_and_execute_once_and_in_order() {
     let mut tx = world.tx(&poor, freeze);
     tx.account = id_of(&poor);
     assert!(world.try_run(1, vec![tx.sign(&[&poor])]).is_err());
+}
+
+fn freeze_with_nonce(world: &World, scope: Scope, nonce: u64) -> SignedTransaction {
+    let freeze = Freeze {
+        scope,
+        reason: "drill".into(),
+        until: world.now().plus_ms(60_000),
+    };
+    let mut tx = world.tx(&operator(), Operation::Freeze(freeze));
+    tx.nonce = nonce;
+    tx.sign(&[&operator()])
+}
+
+#[test]
+fn commands_that_a_recovery_undid_do_not_end_a_later_freeze() {
+    let mut undone = World::new();
+    let old_freeze = freeze_with_nonce(&undone, Scope::Global, undone.now().0);
+    undone.run(1, vec![old_freeze.clone()]);
+    let thaw = Thaw {
+        scope: Scope::Global,
+        reason: "done".into(),
+    };
+    let old_thaw = undone.signed(&operator(), Operation::Thaw(thaw));
+    assert!(undone.run(1, vec![old_thaw.clone()]).1.outcomes[0].is_executed());
+
+    let mut world = World::new();
+    let freeze = freeze_with_nonce(&world, Scope::Global, undone.now().0);
+    assert!(world.run(10, vec![freeze]).1.outcomes[0].is_executed());
+    for outcome in world.run(1, vec![old_freeze, old_thaw]).1.outcomes {
+        assert_eq!(rejection(&outcome).code(), "replayed");
+    }
+    assert_eq!(query::freezes(&world.state).unwrap().len(), 1);
+}
+
+#[test]
+fn freezes_of_different_scopes_share_no_nonce_and_take_one_block_each() {
+    let mut world = mesh(World::new());
+    let scopes = [Scope::Global, Scope::Sector(SectorId(0))];
+    let mut waiting = Vec::from(scopes.map(|scope| freeze_with_nonce(&world, scope, 0)));
+
+    for frozen in 1..=2 {
+        let picked = select(&world.state, world.now().plus_ms(1), waiting, &Zip215).unwrap();
+        world.run(1, picked.included);
+        waiting = picked.left;
+        assert_eq!(query::freezes(&world.state).unwrap().len(), frozen);
+    }
+}
+
+#[test]
+fn operators_cannot_use_up_the_nonces_of_a_scope() {
+    let world = World::new();
+    let freeze = freeze_with_nonce(&world, Scope::Global, u64::MAX - 1);
+    let picked = select(&world.state, world.now().plus_ms(1), vec![freeze], &Zip215).unwrap();
+    assert_eq!(picked.refused[0].1.code(), "nonce_ahead");
+}
+
+#[test]
+fn each_scope_has_its_own_account() {
+    let cluster = ClusterId {
+        sector: SectorId(u32::MAX),
+        index: u32::MAX,
+    };
+    let agent = AgentId(u64::MAX);
+    for scope in [Scope::Global, Scope::Cluster(cluster), Scope::Agent(agent)] {
+        assert_eq!(AccountId::of_scope(scope).scope(), Some(scope));
+    }
+    assert_eq!(id_of(&operator()).scope(), None);
 }
 
 fn release(world: &mut World, escrow: EscrowId, receipt: TaskReceipt) -> Outcome {

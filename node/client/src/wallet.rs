@@ -25,7 +25,7 @@ use crate::{ApiClient, ClientError};
 /// Validity period of a signed transaction.
 const VALIDITY_MS: u64 = 60_000;
 /// Validity period of a freeze or thaw. A halted ledger must be able to record it for as long as a
-/// freeze can last, because later commands wait for its nonce.
+/// freeze can last.
 pub(crate) const COMMAND_VALIDITY_MS: u64 = MAX_FREEZE_MS;
 /// Ranges of the random values that [`Wallet::execute`] adds to the expiry time and subtracts from
 /// the fee limit. Two otherwise identical transactions get the same id with a probability of 1 in
@@ -46,6 +46,15 @@ const BEHIND_MS_MAX: u64 = 24 * 3_600 * 1_000;
 const AHEAD_MS_MIN: u64 = 10_000;
 /// Default fee limit of a transaction.
 pub const FEE_LIMIT_DEFAULT: Uftns = Uftns::ftns(1);
+
+/// Returns the nonce for `op`. A freeze skips to the time, so that it outranks every earlier
+/// command for its scope, even one that the node has not seen.
+pub(crate) fn nonce_for(op: &Operation, pending_nonce: u64, now: TimeMs) -> u64 {
+    match op {
+        Operation::Freeze(_) => pending_nonce.max(now.0),
+        _ => pending_nonce,
+    }
+}
 
 /// Error returned while submitting a transaction or waiting for its finality.
 #[derive(Debug, thiserror::Error)]
@@ -236,13 +245,13 @@ impl Wallet {
     ///
     /// Any number of processes may do this at once with the same key, also through different nodes.
     /// Each takes the lowest free nonce, and signs again if another transaction has taken that
-    /// nonce.
+    /// nonce. A thaw keeps its nonce, so that it cannot end a later freeze.
     ///
     /// # Errors
     /// Fails if the node refuses the transaction, the ledger rejects it, or it is not final within
     /// `timeout`. The timeout restarts with each higher nonce, at most 100 times.
     pub fn execute(&self, op: Operation, timeout: Duration) -> Result<TransactionRow, WalletError> {
-        self.execute_with(op, timeout, || self.now().plus_ms(VALIDITY_MS), |_| ())
+        self.execute_with(op, timeout, || self.now(), VALIDITY_MS, |_| ())
     }
 
     /// Like [`Self::execute`], but for a freeze or thaw, which must work whatever the local clocks
@@ -258,19 +267,15 @@ impl Wallet {
         mesh_time: TimeMs,
         on_accepted: impl FnMut(TransactionRow),
     ) -> Result<TransactionRow, WalletError> {
-        self.execute_with(
-            op,
-            timeout,
-            || mesh_time.plus_ms(COMMAND_VALIDITY_MS),
-            on_accepted,
-        )
+        self.execute_with(op, timeout, || mesh_time, COMMAND_VALIDITY_MS, on_accepted)
     }
 
     fn execute_with(
         &self,
         op: Operation,
         timeout: Duration,
-        valid_until: impl Fn() -> TimeMs,
+        now: impl Fn() -> TimeMs,
+        validity_ms: u64,
         mut on_accepted: impl FnMut(TransactionRow),
     ) -> Result<TransactionRow, WalletError> {
         let timeout_ms = u64::try_from(timeout.as_millis()).unwrap_or(u64::MAX);
@@ -278,6 +283,7 @@ impl Wallet {
         let sender = op.sender(self.account);
         let mut account = self.client.account(&sender)?;
         let mut highest_nonce = account.pending_nonce;
+        let fixed_nonce = matches!(op, Operation::Thaw(_)).then_some(account.pending_nonce);
         let mut restarts = 0;
         loop {
             // Waiting behind the account's other transactions is not a failure.
@@ -288,18 +294,21 @@ impl Wallet {
             }
 
             let began_ms = wall_ms();
-            let signed = self.sign_salted(account.pending_nonce, valid_until(), op.clone())?;
+            let nonce = fixed_nonce.unwrap_or_else(|| nonce_for(&op, account.pending_nonce, now()));
+            let signed = self.sign_salted(nonce, now().plus_ms(validity_ms), op.clone())?;
             // The time that the user takes to confirm a signature in ssh-agent does not count.
             deadline_ms = deadline_ms.saturating_add(wall_ms().saturating_sub(began_ms));
             let id = signed.id();
-            let nonce = signed.tx.nonce;
             if let Err(error) = self.submit(&signed).map(&mut on_accepted) {
                 let WalletError::Client(ClientError::Refused(problem)) = &error else {
                     return Err(error);
                 };
                 let is_nonce_taken = problem.status == 409;
                 let is_rejected = problem.status == 422;
-                if !(is_nonce_taken || is_rejected) || wall_ms() >= deadline_ms {
+                if !(is_nonce_taken || is_rejected)
+                    || fixed_nonce.is_some()
+                    || wall_ms() >= deadline_ms
+                {
                     return Err(error);
                 }
                 account = self.client.account(&sender)?;

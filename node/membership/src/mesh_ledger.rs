@@ -9,7 +9,7 @@ use mesh30k_ledger::query;
 use mesh30k_ledger::signing::ChainContext;
 use mesh30k_ledger::state::StateError;
 use mesh30k_ledger::transaction::SignedTransaction;
-use mesh30k_ledger::types::{AccountId, NodeId, TimeMs, TxId};
+use mesh30k_ledger::types::{AccountId, NodeId, Scope, TimeMs, TxId};
 use tokio::sync::watch;
 
 /// The ledger operations that the mesh service needs. All reads are at the last final block.
@@ -34,8 +34,8 @@ pub trait MeshLedger: Send + Sync + 'static {
     /// Returns the safety policy.
     fn policy(&self) -> Result<Policy, StateError>;
 
-    /// Returns the nonce of the operators' next command.
-    fn next_command_nonce(&self) -> Result<u64, StateError>;
+    /// Returns the lowest nonce of the operators' next command for `scope`.
+    fn next_command_nonce(&self, scope: Scope) -> Result<u64, StateError>;
 
     /// Keeps the commands that wait for a block across a restart. Blocks on disk I/O.
     fn save_commands(&self, commands: &[SignedTransaction]) -> Result<(), StateError>;
@@ -82,9 +82,9 @@ impl MeshLedger for LedgerHandle {
         self.reader().read(|state| query::policy(state))
     }
 
-    fn next_command_nonce(&self) -> Result<u64, StateError> {
+    fn next_command_nonce(&self, scope: Scope) -> Result<u64, StateError> {
         self.reader()
-            .read(|state| query::next_nonce(state, &AccountId::OPERATORS))
+            .read(|state| query::next_nonce(state, &AccountId::of_scope(scope)))
     }
 
     fn save_commands(&self, commands: &[SignedTransaction]) -> Result<(), StateError> {

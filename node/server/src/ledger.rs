@@ -245,8 +245,8 @@ pub(super) fn account_row(state: &ApiState, id: &AccountId) -> Result<AccountRow
     });
     let (account, grant_uftns, locked_earnings_uftns, tip) =
         read.map_err(|error| ApiError::internal(&error))?;
-    let (account, pending_nonce) = if *id == AccountId::OPERATORS {
-        let nonce = state.member()?.mesh.freezes().pending_nonce();
+    let (account, pending_nonce) = if let Some(scope) = id.scope() {
+        let nonce = state.member()?.mesh.freezes().pending_nonce(scope);
         let nonce = nonce.map_err(|error| ApiError::internal(&error))?;
         (account.unwrap_or_default(), nonce)
     } else {

@@ -10,7 +10,7 @@ use mesh30k_client::ssh_agent::parse_public_key;
 use mesh30k_client::transaction_file::{DraftOptions, TransactionFile};
 use mesh30k_ledger::key_policy::KeyPolicy;
 use mesh30k_ledger::operation::{Operation, Transfer};
-use mesh30k_ledger::types::{AccountId, Uftns};
+use mesh30k_ledger::types::Uftns;
 use mesh30k_tests::cli::{CommandOutput, Shell};
 use mesh30k_tests::mesh::TestMesh;
 use mesh30k_tests::wait::wait_until;
@@ -228,22 +228,16 @@ fn g4_files_that_share_a_nonce(shell: &Shell, mesh: &TestMesh) {
         ["operator", "alice"]
             .map(|key| shell.run_ok(&format!("wallet tx sign {file} --key {key} --yes")))
     };
-    let first = says(
+    shell.run_ok("freeze --scope sector:0 --reason older --offline b.json");
+    let first = json(
         shell,
         "freeze --scope sector:0 --reason first --offline a.json",
-        0,
-        "a.json",
     );
-    assert!(!first.stderr.contains("Warning"), "{first:?}");
-    let next = mesh
-        .api(1)
-        .account(&AccountId::OPERATORS)
-        .unwrap()
-        .next_nonce
-        + 1;
+    let nonce = first["nonce"].as_u64().unwrap();
+    let next = nonce + 1;
     says(
         shell,
-        "freeze --reason second --offline b.json",
+        &format!("freeze --scope sector:0 --reason second --offline h.json --nonce {nonce}"),
         0,
         &format!("--nonce {next}"),
     );

@@ -18,7 +18,7 @@ use crate::types::{Scope, TimeMs, TxId};
 pub struct FreezeCommand {
     /// The id of the transaction that carries the command.
     pub id: TxId,
-    /// The command's position among all commands of the operators.
+    /// The command's position among the operators' commands for its scope.
     pub nonce: u64,
     /// The last time at which a block can record the command.
     pub valid_until: TimeMs,
@@ -42,6 +42,12 @@ impl FreezeCommand {
             .count()
             >= usize::from(operators.threshold)
     }
+}
+
+/// Returns the highest nonce that a command may have at `now`, if the scope's next one is
+/// `next_nonce`. Without this limit, operators could use up all nonces before they are replaced.
+pub fn highest_command_nonce(next_nonce: u64, now: TimeMs) -> u64 {
+    next_nonce.max(now.plus_ms(MAX_FREEZE_MS).0)
 }
 
 /// The reason a freeze or thaw command is rejected.

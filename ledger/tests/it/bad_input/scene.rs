@@ -550,10 +550,10 @@ pub fn unchanged(
             );
         }
     }
-    let old = query::account(before, sender).unwrap().unwrap();
+    let old = query::account(before, sender).unwrap().unwrap_or_default();
     let mut after = before.clone();
     after.apply(changes.clone());
-    let new = query::account(&after, sender).unwrap().unwrap();
+    let new = query::account(&after, sender).unwrap().unwrap_or_default();
     let fee = outcome.fee();
     // A stranger's command must not use the operators' nonce.
     let used = u64::from(outcome.rejection().unwrap().code() != "not_enough_operators");

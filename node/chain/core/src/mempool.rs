@@ -15,7 +15,7 @@ use mesh30k_ledger::execute::{Assessment, Urgency};
 use mesh30k_ledger::features::freeze::MAX_FREEZE_MS;
 use mesh30k_ledger::operation::Operation;
 use mesh30k_ledger::transaction::{MAX_TRANSACTION_BYTES, SignedTransaction};
-use mesh30k_ledger::types::{AccountId, TimeMs, TxId, Uftns};
+use mesh30k_ledger::types::{AccountId, Scope, TimeMs, TxId, Uftns};
 use tracing::{Span, debug};
 
 use account_queue::{AccountQueue, Priority, Waiting};
@@ -136,9 +136,8 @@ impl Mempool {
     ) -> Result<bool, MempoolError> {
         let account = signed.tx.account;
         let nonce = signed.tx.nonce;
-        // Former operators may have left a command with this nonce, which no block accepts.
-        if account == AccountId::OPERATORS && !self.contains(&id) {
-            self.remove(&account, nonce);
+        if account.scope().is_some() && !self.contains(&id) {
+            self.make_room_for_command(&account, nonce);
         }
         let own = self.accounts.get(&account);
         if let Some(waiting) = own.and_then(|own| own.waiting().get(&nonce)) {
@@ -176,12 +175,12 @@ impl Mempool {
         let bid_uftns = most.checked_div(signed.tx.weight()).unwrap_or(0);
         let priority = match own {
             Some(own) => own.priority(nonce, urgency, bid_uftns),
-            None => AccountQueue::new(next_nonce).priority(nonce, urgency, bid_uftns),
+            None => AccountQueue::new(&account, next_nonce).priority(nonce, urgency, bid_uftns),
         };
         self.make_room(&account, priority, bytes)?;
         self.accounts
             .entry(account)
-            .or_insert_with(|| AccountQueue::new(next_nonce));
+            .or_insert_with(|| AccountQueue::new(&account, next_nonce));
         self.advance_turn(account, urgency);
         self.ids.insert(id);
         self.bytes = self.bytes.saturating_add(bytes);
@@ -214,6 +213,39 @@ impl Mempool {
             passed.into_values().collect()
         });
         Ok(true)
+    }
+
+    /// Evicts the command with this nonce, and the oldest if there are too many. Former operators
+    /// may have left commands that no block accepts.
+    fn make_room_for_command(&mut self, account: &AccountId, nonce: u64) {
+        self.remove(account, nonce);
+        if self.commands().count() >= POOL_COMMANDS_MAX
+            && let Some(oldest) = self.commands().min_by_key(|waiting| waiting.since)
+        {
+            let account = oldest.signed.tx.account;
+            let nonce = oldest.signed.tx.nonce;
+            self.remove(&account, nonce);
+        }
+    }
+
+    /// Iterates over the pending freezes and thaws.
+    fn commands(&self) -> impl Iterator<Item = &Waiting> {
+        // The scopes' account ids are adjacent, and the global one is the lowest.
+        self.accounts
+            .range(AccountId::of_scope(Scope::Global)..)
+            .take_while(|(account, _)| account.scope().is_some())
+            .flat_map(|(_, own)| own.waiting().values())
+    }
+
+    /// Returns the commands that no block has outranked, sorted by nonce. A block takes the first
+    /// valid one, so the leader and its followers must agree on the order.
+    fn open_commands(&self, next_nonce: &mut impl FnMut(&AccountId) -> u64) -> Vec<&Waiting> {
+        let mut open: Vec<&Waiting> = self
+            .commands()
+            .filter(|waiting| waiting.signed.tx.nonce >= next_nonce(&waiting.signed.tx.account))
+            .collect();
+        open.sort_by_key(|waiting| waiting.signed.tx.nonce);
+        open
     }
 
     /// Returns the transaction's effective urgency. It is downgraded to `Urgency::None` if the
@@ -298,7 +330,7 @@ impl Mempool {
             return Err(MempoolError::AccountFull { waiting });
         }
         let nonce = signed.tx.nonce;
-        if nonce >= next.saturating_add(account_max as u64) {
+        if urgency != Urgency::Order && nonce >= next.saturating_add(account_max as u64) {
             return Err(MempoolError::NonceTooFar { nonce, next });
         }
         let fees = Uftns(fees.0.saturating_add(fee.0));
@@ -385,7 +417,7 @@ impl Mempool {
     }
 
     /// Returns each account's next transaction if it arrived at or before `since`, up to `limit` in
-    /// total.
+    /// total. Freezes and thaws come first, and do not count towards `limit`.
     ///
     /// `next_nonce` is the same as for [`Self::candidates`].
     pub fn next_overdue(
@@ -395,16 +427,20 @@ impl Mempool {
         mut next_nonce: impl FnMut(&AccountId) -> u64,
     ) -> Vec<SignedTransaction> {
         let is_old = |waiting: &&Waiting| waiting.since <= since;
+        let commands = self.open_commands(&mut next_nonce);
         let accounts = self
             .turns
             .values()
+            .filter(|account| account.scope().is_none())
             .filter_map(|account| Some((account, self.accounts.get(account)?)));
         // Read the state only for accounts that have an old transaction.
         let old =
             accounts.filter(|(_, own)| own.waiting().values().next().filter(is_old).is_some());
         let next = old.filter_map(|(account, own)| own.waiting().get(&next_nonce(account)));
-        next.filter(is_old)
-            .take(limit)
+        commands
+            .into_iter()
+            .filter(is_old)
+            .chain(next.filter(is_old).take(limit))
             .map(|waiting| waiting.signed.clone())
             .collect()
     }

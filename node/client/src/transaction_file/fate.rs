@@ -3,6 +3,7 @@
 use std::fmt;
 
 use mesh30k_api::transactions::HistoryRow;
+use mesh30k_ledger::operation::Operation;
 use mesh30k_ledger::types::{Height, TimeMs, TxId};
 
 use super::{FileError, TransactionFile};
@@ -146,6 +147,7 @@ impl TransactionFile {
             _ if account.next_nonce > tx.nonce => self.fate_of_nonce(client)?,
             _ if row.status != "unknown" => Fate::Pending,
             _ if now > tx.valid_until => Fate::Expired(tx.valid_until),
+            _ if matches!(tx.op, Operation::Freeze(_)) => Fate::Open,
             _ if account.pending_nonce < tx.nonce => Fate::Waiting {
                 next: account.pending_nonce,
             },
@@ -153,7 +155,7 @@ impl TransactionFile {
         })
     }
 
-    /// Finds the transaction that used this one's nonce.
+    /// Finds the transaction that used or skipped this one's nonce.
     fn fate_of_nonce(&self, client: &ApiClient) -> Result<Fate, FileError> {
         let tx = self.transaction();
         let rows: Vec<HistoryRow> = client.get(&format!(
@@ -162,7 +164,8 @@ impl TransactionFile {
         ))?;
         let users = rows
             .into_iter()
-            .filter(|row| (row.account, row.nonce) == (tx.account, tx.nonce));
+            .filter(|row| row.account == tx.account)
+            .filter(|row| row.nonce == tx.nonce || tx.op.needs_operators() && row.nonce > tx.nonce);
         let first = users
             .filter_map(|row| Some((row.transaction.height?, row.transaction.id, row.operation)))
             .min();

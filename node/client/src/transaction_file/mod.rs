@@ -35,7 +35,7 @@ pub use self::fate::Fate;
 pub use self::open_files::OpenFiles;
 use crate::signing_key::SigningKey;
 use crate::ssh_agent::SshAgentError;
-use crate::wallet::{COMMAND_VALIDITY_MS, FEE_LIMIT_DEFAULT};
+use crate::wallet::{COMMAND_VALIDITY_MS, FEE_LIMIT_DEFAULT, nonce_for};
 use crate::{ApiClient, ClientError};
 
 const VERSION: u32 = 1;
@@ -81,7 +81,8 @@ pub enum FileError {
 pub struct DraftOptions {
     /// Validity period. The default is twelve hours, or three days for a freeze or thaw.
     pub valid_ms: Option<u64>,
-    /// The default is the account's lowest nonce that is neither used nor pending.
+    /// The default is the account's lowest nonce that is neither used nor pending, or the time in
+    /// ms for a freeze.
     pub nonce: Option<u64>,
 }
 
@@ -148,7 +149,9 @@ impl TransactionFile {
         let (context, now) = client.chain()?;
         let account = op.sender(account);
         let row = client.account(&account)?;
-        let nonce = options.nonce.unwrap_or(row.pending_nonce);
+        let nonce = options
+            .nonce
+            .unwrap_or_else(|| nonce_for(&op, row.pending_nonce, now));
         if nonce < row.next_nonce {
             return Err(FileError::Invalid(format!(
                 "nonce {nonce} is already used; the next is {}",

@@ -102,9 +102,9 @@ impl OpenFiles {
         let next = if entries.is_empty() { None } else { next() };
         let warning = |entry: &Entry| {
             format!(
-                "Warning: this transaction takes nonce {}, so it supersedes {}, which has not been \
+                "Warning: this transaction supersedes {}, which has not been \
                  submitted. That file must then be created and signed again.",
-                entry.nonce, entry.label
+                entry.label
             )
         };
         entries

@@ -5,8 +5,8 @@
 //! recorded one, so a node never treats a scope as thawed while the ledger has it frozen. The one
 //! exception is a ledger that has halted; see [`ActiveFreezes::is_provisionally_thawed`].
 //!
-//! The ledger executes commands in the order of their nonces. Of the pending commands for a scope,
-//! the one with the highest nonce therefore applies, in whatever order they arrive.
+//! As on the ledger, the command with the highest nonce applies to its scope, in whatever order the
+//! commands arrive.
 //!
 //! Freezes are enforced for agents in `node/arrival/src/host.rs` and for tasks in
 //! `node/tasks/src/executor.rs`.
@@ -53,8 +53,8 @@ struct Pending {
 
 /// The active freezes, derived from received commands and from finalised ledger state.
 ///
-/// A command is pending until the ledger has used its nonce. It is then dropped, and the ledger
-/// state applies.
+/// A command is pending until the ledger has used or skipped its nonce. It is then dropped, and the
+/// ledger state applies.
 #[derive(Clone, Debug, Default)]
 pub struct ActiveFreezes {
     /// For each scope, the recorded freeze that ends last.
@@ -78,7 +78,7 @@ fn is_halted(block_time: TimeMs, now: MeshTimeUs) -> bool {
 }
 
 impl Pending {
-    /// Two nodes that are cut off from each other can use the same nonce. Until the ledger has
+    /// Two commands of the same millisecond can have the same nonce. Until the ledger has
     /// chosen, the longer freeze applies.
     const fn precedence(&self) -> (u64, Option<TimeMs>) {
         (self.order.nonce, self.order.until)
@@ -119,27 +119,21 @@ impl ActiveFreezes {
         Merged::New
     }
 
-    /// Drops the commands below the ledger's `next_nonce`, and those that have expired.
-    pub fn drop_settled(&mut self, next_nonce: u64, now: MeshTimeUs) {
+    /// Drops the commands below the ledger's next nonce for their scope, and those that have
+    /// expired.
+    pub fn drop_settled(&mut self, next_nonces: &BTreeMap<Scope, u64>, now: MeshTimeUs) {
         self.pending.retain(|Pending { order, .. }| {
+            let next_nonce = next_nonces.get(&order.scope).copied().unwrap_or(0);
             let end = order.valid_until.max(order.until.unwrap_or_default());
             order.nonce >= next_nonce && now.to_ms() <= end
         });
     }
 
-    /// Returns the nonce for a new command, given the ledger's `next_nonce` at `block_time`.
-    ///
-    /// A node that is up to date fills a gap between the pending commands. One that is not may just
-    /// have missed a command, so it continues after the last.
-    pub fn free_nonce(&self, next_nonce: u64, block_time: TimeMs, now: MeshTimeUs) -> u64 {
-        if is_halted(block_time, now)
-            && let Some(last) = self.pending.last()
-        {
-            return next_nonce.max(last.order.nonce.saturating_add(1));
-        }
-        (next_nonce..u64::MAX)
-            .find(|nonce| self.commands().all(|command| command.nonce != *nonce))
-            .unwrap_or(u64::MAX)
+    /// Returns the nonce after the last command for `scope`, given the ledger's `next_nonce`.
+    pub fn free_nonce(&self, scope: Scope, next_nonce: u64) -> u64 {
+        self.last_pending(scope).map_or(next_nonce, |last| {
+            next_nonce.max(last.order.nonce.saturating_add(1))
+        })
     }
 
     /// Applies the ledger state at a finalised `height`.

@@ -7,19 +7,20 @@
 //! Every node holds a command until the ledger has used its nonce. Meanwhile it saves the command,
 //! submits it and gossips it again, so the command does not depend on the node that first had it.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
 use mesh30k_api::event_log::ChangeKind;
 use mesh30k_ledger::features::freeze::{
-    FreezeCommand, FreezeCommandError, FreezeRecord, Freezer, verify_freeze_command,
+    FreezeCommand, FreezeCommandError, FreezeRecord, Freezer, highest_command_nonce,
+    verify_freeze_command,
 };
 use mesh30k_ledger::features::policy::Policy;
 use mesh30k_ledger::rejection::Rejection;
 use mesh30k_ledger::state::StateError;
 use mesh30k_ledger::transaction::SignedTransaction;
-use mesh30k_ledger::types::{TimeMs, TxId};
+use mesh30k_ledger::types::{Scope, TimeMs, TxId};
 use mesh30k_membership_core::freeze::{ActiveFreezes, FreezeView, Merged};
 use mesh30k_p2p::ValidationResult;
 use mesh30k_runtime::inbound::gossip_verdict;
@@ -47,7 +48,7 @@ pub enum FreezeError {
     /// The command is invalid or is not signed by the operators.
     #[error("the command was rejected")]
     Order(#[from] FreezeCommandError),
-    /// The nonce is not the next one, or a voted thaw bars the freeze.
+    /// The nonce is too low or too high, or a voted thaw bars the freeze.
     #[error("the command was rejected")]
     Rejected(#[from] Rejection),
     /// The operator keys cannot be read from the ledger.
@@ -122,11 +123,16 @@ impl FreezeHandle {
         let mut orders = self.0.orders.lock();
         if !orders.held.contains_key(&id) {
             let found = order.nonce;
-            let expected = self.free_nonce(&orders)?;
+            let expected = self.free_nonce(&orders, order.scope)?;
+            // A thaw that skipped nonces could end a freeze that its signers have not seen.
+            let highest = match order.until {
+                Some(_) => highest_command_nonce(expected, self.0.post.now().to_ms()),
+                None => expected,
+            };
             if found < expected {
                 return Err(Rejection::Replayed { found, expected }.into());
             }
-            if found > expected {
+            if found > highest {
                 return Err(Rejection::NonceAhead { found, expected }.into());
             }
             self.merge(&mut orders, order, signed.clone());
@@ -138,16 +144,24 @@ impl FreezeHandle {
         Ok(id)
     }
 
-    /// Returns the nonce that [`Self::submit`] expects.
-    pub fn pending_nonce(&self) -> Result<u64, StateError> {
-        self.free_nonce(&self.0.orders.lock())
+    /// Returns the lowest nonce that [`Self::submit`] accepts for `scope`.
+    pub fn pending_nonce(&self, scope: Scope) -> Result<u64, StateError> {
+        self.free_nonce(&self.0.orders.lock(), scope)
     }
 
-    fn free_nonce(&self, orders: &FreezeState) -> Result<u64, StateError> {
-        let next_nonce = self.0.ledger.next_command_nonce()?;
-        let block_time = self.0.ledger.finals().borrow().time;
-        let now = self.0.post.now();
-        Ok(orders.active.free_nonce(next_nonce, block_time, now))
+    fn free_nonce(&self, orders: &FreezeState, scope: Scope) -> Result<u64, StateError> {
+        let next_nonce = self.0.ledger.next_command_nonce(scope)?;
+        Ok(orders.active.free_nonce(scope, next_nonce))
+    }
+
+    /// Returns the ledger's next nonce for each scope that has a pending command.
+    fn next_nonces(&self) -> Result<BTreeMap<Scope, u64>, StateError> {
+        let view = self.view();
+        let scopes: BTreeSet<Scope> = view.active().commands().map(|it| it.scope).collect();
+        scopes
+            .into_iter()
+            .map(|scope| Ok((scope, self.0.ledger.next_command_nonce(scope)?)))
+            .collect()
     }
 
     fn gossip(&self, signed: &SignedTransaction) {
@@ -262,7 +276,7 @@ impl FreezeHandle {
     fn apply_command(&self, signed: SignedTransaction) -> Result<Merged, FreezeError> {
         let order = self.verify(&signed)?;
         let mut orders = self.0.orders.lock();
-        if order.nonce < self.0.ledger.next_command_nonce()? {
+        if order.nonce < self.0.ledger.next_command_nonce(order.scope)? {
             return Ok(Merged::Known);
         }
         Ok(self.merge(&mut orders, order, signed))
@@ -303,13 +317,13 @@ impl FreezeHandle {
     fn reconcile(&self) -> Result<(), StateError> {
         let ledger = &self.0.ledger;
         let tip = *ledger.finals().borrow();
-        // Read the nonce first, so that the freezes reflect every command that is dropped below.
-        let next_nonce = ledger.next_command_nonce()?;
+        // Read the nonces first, so that the freezes reflect every command that is dropped below.
+        let next_nonces = self.next_nonces()?;
         let mut active = ledger.freezes()?;
         let policy = ledger.policy()?;
         let now = self.0.post.now();
         let mut orders = self.0.orders.lock();
-        orders.active.drop_settled(next_nonce, now);
+        orders.active.drop_settled(&next_nonces, now);
         if !orders.held.is_empty() {
             // Read under the lock, so that no command is judged by operators older than those who
             // admitted it.

@@ -46,15 +46,18 @@ pub(super) struct AccountQueue {
     next: u64,
     /// The first nonce at or after `next` that is not in the queue.
     missing: u64,
+    /// Whether the ledger lets the account skip nonces, as it does for freezes and thaws.
+    may_skip: bool,
     waiting: BTreeMap<u64, Waiting>,
 }
 
 impl AccountQueue {
-    pub(super) const fn new(next: u64) -> Self {
+    pub(super) fn new(account: &AccountId, next: u64) -> Self {
         Self {
             turn: None,
             next,
             missing: next,
+            may_skip: account.scope().is_some(),
             waiting: BTreeMap::new(),
         }
     }
@@ -67,9 +70,9 @@ impl AccountQueue {
         self.waiting.get(&nonce).map(|waiting| &waiting.signed)
     }
 
-    /// Returns whether `nonce` and all unconsumed nonces before it are in the queue.
+    /// Returns whether `nonce` and all nonces that must be consumed before it are in the queue.
     pub(super) const fn is_gapless(&self, nonce: u64) -> bool {
-        nonce < self.missing
+        self.may_skip || nonce < self.missing
     }
 
     /// Returns the first unconsumed nonce that is not in the queue.
@@ -90,7 +93,7 @@ impl AccountQueue {
     pub(super) fn priority(&self, nonce: u64, urgency: Urgency, bid_uftns: u64) -> Priority {
         let before = Reverse(nonce.saturating_sub(self.next));
         Priority {
-            is_complete: nonce <= self.missing,
+            is_complete: self.may_skip || nonce <= self.missing,
             urgency,
             bid_uftns,
             before,

@@ -10,7 +10,8 @@ use super::{AccountQueue, Mempool};
 
 impl Mempool {
     /// Selects up to `limit` candidates for the next block, round-robin across accounts and in
-    /// nonce order. Selected accounts move to the back of the queue.
+    /// nonce order. Selected accounts move to the back of the queue. Freezes and thaws come first,
+    /// and do not count towards `limit`, because a block takes only one of them.
     ///
     /// `next_nonce` returns an account's next nonce as of the parent block. Lower nonces are
     /// already consumed. The closure is called only for visited accounts.
@@ -24,8 +25,9 @@ impl Mempool {
         is_frozen: bool,
         mut next_nonce: impl FnMut(&AccountId) -> u64,
     ) -> Vec<SignedTransaction> {
-        self.advance_turn(AccountId::OPERATORS, Urgency::Order);
-        let mut chosen = Vec::new();
+        let commands = self.open_commands(&mut next_nonce);
+        let mut chosen: Vec<_> = commands.iter().map(|it| it.signed.clone()).collect();
+        let limit = limit.saturating_add(chosen.len());
         let mut served = Vec::new();
         let mut queues: VecDeque<(&AccountId, u64)> = VecDeque::new();
         let may_offer =
@@ -34,7 +36,7 @@ impl Mempool {
         let is_eligible = |account: &&AccountId| {
             self.accounts
                 .get(*account)
-                .is_some_and(|own| may_offer(own, 0))
+                .is_some_and(|own| account.scope().is_none() && may_offer(own, 0))
         };
         let mut turns = self.turns.values().filter(is_eligible);
         while chosen.len() < limit {
@@ -51,11 +53,7 @@ impl Mempool {
                 .filter(|own| may_offer(own, nonce));
             if let Some(signed) = own.and_then(|own| own.get(nonce)) {
                 chosen.push(signed.clone());
-                // Commands are free, so a block takes only one. Otherwise the operators could raise
-                // the base fee, and keep out a vote against them.
-                if *account != AccountId::OPERATORS {
-                    queues.push_back((account, nonce.saturating_add(1)));
-                }
+                queues.push_back((account, nonce.saturating_add(1)));
             }
         }
         if turns.next().is_none() {

@@ -4,7 +4,7 @@ use mesh30k_ledger::keys::SecretKey;
 use mesh30k_ledger::operation::{Operation, Transfer, Vote};
 use mesh30k_ledger::signing::ChainContext;
 use mesh30k_ledger::transaction::Transaction;
-use mesh30k_ledger::types::{ChainId, Hash, ProposalId, Uftns};
+use mesh30k_ledger::types::{AgentId, ChainId, Hash, ProposalId, Uftns};
 use proptest::prelude::*;
 
 use super::*;
@@ -456,50 +456,62 @@ fn insert_urgent(
     pool.insert(TimeMs(0), signed.id(), signed, &assessment)
 }
 
-fn command(nonce: u64) -> SignedTransaction {
+fn command(scope: Scope, nonce: u64) -> SignedTransaction {
     let mut signed = transaction(1, nonce, 9);
-    signed.tx.account = AccountId::OPERATORS;
+    signed.tx.account = AccountId::of_scope(scope);
     signed
 }
 
 #[test]
-fn each_block_takes_one_command_and_a_flood_of_them_delays_nothing() {
+fn commands_skip_nonces_and_are_offered_in_their_order() {
+    let mut pool = Mempool::default();
+    let agent = Scope::Agent(AgentId(1));
+    let commands = [
+        command(agent, 7_000),
+        command(Scope::Global, 8_000),
+        command(agent, 9_000),
+    ];
+    for signed in commands.iter().rev() {
+        insert_urgent(&mut pool, signed.clone(), Urgency::Order).unwrap();
+        assert!(pool.is_gapless(&signed.tx.account, signed.tx.nonce));
+    }
+
+    assert_eq!(pool.candidates(1, false, |_| 7_000), commands);
+    assert_eq!(pool.next_overdue(TimeMs(0), 1, |_| 7_000), commands);
+    assert_eq!(pool.candidates(1, false, |_| 7_001), commands[1..]);
+}
+
+#[test]
+fn flood_of_commands_delays_nothing() {
     let mut pool = Mempool::default();
     let [ordinary, vote, signal] = [0, 1, 2].map(|owner| payment(owner, 0, 150));
     insert(&mut pool, TimeMs(0), ordinary.clone()).unwrap();
-    let accepted = (0..1_000)
-        .filter(|nonce| insert_urgent(&mut pool, command(*nonce), Urgency::Order).is_ok());
-    assert_eq!(accepted.count(), POOL_COMMANDS_MAX);
+    for agent in 0..1_000 {
+        let signed = command(Scope::Agent(AgentId(agent)), 0);
+        insert_urgent(&mut pool, signed, Urgency::Order).unwrap();
+    }
     insert_urgent(&mut pool, vote.clone(), Urgency::Vote).unwrap();
     insert_urgent(&mut pool, signal.clone(), Urgency::Signal).unwrap();
 
     assert_eq!(
-        pool.candidates(100, false, |_| 0),
-        [signal, command(0), vote, ordinary]
+        pool.candidates(3, false, |_| 0)[POOL_COMMANDS_MAX..],
+        [signal, vote, ordinary]
     );
-    for nonce in 1..10 {
-        let next_nonce = |account: &AccountId| {
-            if *account == AccountId::OPERATORS {
-                nonce
-            } else {
-                0
-            }
-        };
-        assert_eq!(pool.candidates(1, false, next_nonce), [command(nonce)]);
-    }
 }
 
 #[test]
 fn commands_of_former_operators_and_a_flood_do_not_delay_a_new_freeze() {
     let mut pool = full_pool();
     for nonce in 0..POOL_COMMANDS_MAX as u64 {
-        insert_urgent(&mut pool, command(nonce), Urgency::Order).unwrap();
+        insert_urgent(&mut pool, command(Scope::Global, nonce), Urgency::Order).unwrap();
     }
 
-    let mut freeze = command(0);
-    freeze.tx.valid_until = TimeMs(MAX_FREEZE_MS);
-    insert_urgent(&mut pool, freeze.clone(), Urgency::Order).unwrap();
-    assert_eq!(pool.candidates(1, false, |_| 0), [freeze]);
+    for nonce in [0, 9_000] {
+        let mut freeze = command(Scope::Global, nonce);
+        freeze.tx.valid_until = TimeMs(MAX_FREEZE_MS);
+        insert_urgent(&mut pool, freeze.clone(), Urgency::Order).unwrap();
+        assert!(pool.candidates(1, false, |_| 0).contains(&freeze));
+    }
 }
 
 #[test]

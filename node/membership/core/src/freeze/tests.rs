@@ -94,14 +94,15 @@ fn recorded_freeze_holds_after_a_leap_until_the_ledger_decides() {
 fn ledger_is_authoritative_once_it_has_used_the_nonce() {
     let mut active = ActiveFreezes::new();
     active.on_freeze_command(order(1, Scope::Global, Some(UNTIL)), NOW);
-    active.drop_settled(1, NOW);
+    let agent = Scope::Agent(AgentId(7));
+    active.drop_settled(&[(Scope::Global, 1), (agent, 2)].into(), NOW);
     assert_eq!(
-        [0, 1, 2].map(|next| active.free_nonce(next, NOW.to_ms(), NOW)),
-        [0, 2, 2]
+        [0, 1, 3].map(|next| active.free_nonce(Scope::Global, next)),
+        [2, 2, 3]
     );
-    assert_eq!(active.free_nonce(0, TimeMs(0), NOW), 2, "it is behind");
+    assert_eq!(active.free_nonce(agent, 0), 0);
 
-    active.drop_settled(2, NOW);
+    active.drop_settled(&[(Scope::Global, 2)].into(), NOW);
     active.on_ledger(Height(5), [frozen(Scope::Global)]);
     assert_eq!(active.list(NOW), [frozen(Scope::Global)]);
     active.on_ledger(Height(6), []);
@@ -171,7 +172,7 @@ fn operators_can_thaw_their_own_freeze_while_the_ledger_is_halted() {
         active.is_provisionally_thawed(&own, TimeMs(u64::MAX), halted),
         "a postdated block"
     );
-    active.drop_settled(2, NOW);
+    active.drop_settled(&[(Scope::Global, 2)].into(), NOW);
     assert!(!active.is_provisionally_thawed(&own, block_time, halted));
 }
 

@@ -28,7 +28,7 @@ use mesh30k_ledger::state::{MemoryState, StateError};
 use mesh30k_ledger::transaction::{SignedTransaction, Transaction};
 use mesh30k_ledger::types::{
     AccountId, AgentClass, AgentId, Capabilities, ChainId, Epoch, Hash, NodeId, PERIOD_MS, Region,
-    Round, SectorId, TimeMs, TxId, Uftns, period_of,
+    Round, Scope, SectorId, TimeMs, TxId, Uftns, period_of,
 };
 use mesh30k_membership_core::heartbeat::AgentReport;
 use mesh30k_p2p::{Config, Control, Event, Events, TransportKind, keypair_from_seed, spawn};
@@ -156,8 +156,8 @@ impl MeshLedger for TestLedger {
     fn policy(&self) -> Result<Policy, StateError> {
         self.read(|state| query::policy(state))
     }
-    fn next_command_nonce(&self) -> Result<u64, StateError> {
-        self.read(|state| query::next_nonce(state, &AccountId::OPERATORS))
+    fn next_command_nonce(&self, scope: Scope) -> Result<u64, StateError> {
+        self.read(|state| query::next_nonce(state, &AccountId::of_scope(scope)))
     }
     fn save_commands(&self, _: &[SignedTransaction]) -> Result<(), StateError> {
         Ok(())
