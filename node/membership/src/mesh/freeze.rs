@@ -121,22 +121,26 @@ impl FreezeHandle {
         let id = order.id;
 
         let mut orders = self.0.orders.lock();
-        if !orders.held.contains_key(&id) {
-            let found = order.nonce;
-            let expected = self.free_nonce(&orders, order.scope)?;
-            // A thaw that skipped nonces could end a freeze that its signers have not seen.
-            let highest = match order.until {
-                Some(_) => highest_command_nonce(expected, self.0.post.now().to_ms()),
-                None => expected,
-            };
-            if found < expected {
-                return Err(Rejection::Replayed { found, expected }.into());
-            }
-            if found > highest {
-                return Err(Rejection::NonceAhead { found, expected }.into());
-            }
-            self.merge(&mut orders, order, signed.clone());
+        // Anyone can add signatures to a pending command. Peers would blame this node for
+        // gossiping each of those copies.
+        if orders.held.contains_key(&id) {
+            return Ok(id);
         }
+
+        let found = order.nonce;
+        let expected = self.free_nonce(&orders, order.scope)?;
+        // A thaw that skipped nonces could end a freeze that its signers have not seen.
+        let highest = match order.until {
+            Some(_) => highest_command_nonce(expected, self.0.post.now().to_ms()),
+            None => expected,
+        };
+        if found < expected {
+            return Err(Rejection::Replayed { found, expected }.into());
+        }
+        if found > highest {
+            return Err(Rejection::NonceAhead { found, expected }.into());
+        }
+        self.merge(&mut orders, order, signed.clone());
         drop(orders);
 
         self.gossip(&signed);
