@@ -20,9 +20,10 @@ use mesh30k_ledger::keys::SecretKey;
 use mesh30k_ledger::operation::{Operation, RegisterHost};
 use mesh30k_ledger::parameters::Parameter;
 use mesh30k_ledger::query;
+use mesh30k_ledger::rejection::Rejection;
 use mesh30k_ledger::state::{StateError, StateRead};
 use mesh30k_ledger::transaction::{SignedTransaction, Transaction};
-use mesh30k_ledger::types::TimeMs;
+use mesh30k_ledger::types::{TimeMs, TxId};
 use mesh30k_p2p::{AddressPrefix, Multiaddr, PeerId, PeerInfo, Permit, Reply, dial_back};
 use mesh30k_runtime::request::Request as _;
 use mesh30k_runtime::{clock, roster, supervise};
@@ -118,6 +119,7 @@ impl SponsorService {
                     Ok(Examined::Earned(asker, signed)) => {
                         pay(&ledger, &limiter, &asker, *signed).await
                     }
+                    Ok(Examined::Pending(id)) => Ok(SponsorAnswer::Sponsored(id)),
                     Ok(Examined::MoreWorkRequired { tries }) => {
                         Ok(SponsorAnswer::MoreWorkRequired { tries })
                     }
@@ -160,6 +162,20 @@ impl SponsorService {
         if signed.tx.sponsor != Some(KeyPolicy::single(self.key.public()).account()) {
             return Err(SponsorError::OtherSponsor);
         }
+
+        // A repeated request must not use up the rate limit.
+        if let Some(id) = pending_attempt(&self.ledger, &signed.tx) {
+            return Ok(Examined::Pending(id));
+        }
+        let found = signed.tx.nonce;
+        let expected = self
+            .ledger
+            .reader()
+            .read(|state| query::next_nonce(state, &signed.tx.account))?;
+        if found < expected {
+            return Err(Rejection::Replayed { found, expected }.into());
+        }
+
         let terms = self.ledger.reader().read(terms)?;
         let quota = quota(&self.ledger)?;
         locked(&self.limiter).check_quota(clock::monotonic(), quota)?;
@@ -199,9 +215,19 @@ enum Examined {
     /// The request is approved. Holds the requesting peer and the transaction, now signed by the
     /// sponsor.
     Earned(PeerInfo, Box<SignedTransaction>),
+    /// An earlier attempt with this id is waiting for a block.
+    Pending(TxId),
     MoreWorkRequired {
         tries: u64,
     },
+}
+
+/// Returns the id of a pending transaction with the sender, nonce and operation of `tx`. A node that
+/// has missed an answer signs again, with a new expiry time and usually another sponsor.
+fn pending_attempt(ledger: &LedgerHandle, tx: &Transaction) -> Option<TxId> {
+    let pool = ledger.transactions().pool();
+    let pending = pool.get(&tx.account, tx.nonce)?;
+    (pending.tx.op == tx.op).then(|| pending.id())
 }
 
 fn locked(limiter: &Mutex<SponsorRateLimiter>) -> MutexGuard<'_, SponsorRateLimiter> {
@@ -223,6 +249,10 @@ async fn pay(
     signed: SignedTransaction,
 ) -> Result<SponsorAnswer, SponsorError> {
     check_addresses(ledger, asker, &signed.tx).await?;
+    if let Some(id) = pending_attempt(ledger, &signed.tx) {
+        return Ok(SponsorAnswer::Sponsored(id));
+    }
+
     let quota = quota(ledger)?;
     let key = (signed.tx.account, signed.tx.nonce);
     let submitted = locked(limiter).submit_within_quota(clock::monotonic(), quota, key, || {

@@ -7,6 +7,7 @@ mod evidence;
 mod fixture;
 mod panicking_store;
 mod sources;
+mod sponsor;
 mod upgrades;
 mod wallet;
 
