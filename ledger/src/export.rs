@@ -290,6 +290,7 @@ forms! {
     keyspace::BASE_FEE => "base_fee": BaseFee,
     StateExcess::KEY => "state_excess": StateExcess,
     keyspace::LEAP_TOTAL => "leap_total": LeapTotal,
+    keyspace::PAUSES => "pause": Hash,
     StreamRecord::PREFIX => "stream": StreamRecord,
     MandateRecord::PREFIX => "mandate": MandateRecord,
     mandate_record::CLOSED_DAY_PREFIX => "closed_mandate_day": (),

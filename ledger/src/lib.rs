@@ -151,6 +151,7 @@ pub mod operators;
 pub mod operators_proof;
 pub mod outcome;
 pub mod parameters;
+pub mod pauses;
 pub mod query;
 pub mod receipt;
 pub mod records;

@@ -10,8 +10,8 @@
 //!    charge the [state fee](crate::state_fee) for what it stores. A rejected operation is rolled
 //!    back, but its fee stays charged.
 //! 4. Adjust the base fee. Pay the proposer, and pay dividends to the modified accounts.
-//! 5. Advance the readiness check, activate any protocol upgrade or validator-set change, and check
-//!    the invariants.
+//! 5. Advance the readiness check, activate any protocol upgrade or validator-set change. Record a
+//!    [pause](crate::pauses), and check the invariants.
 //! 6. Update the state tree and the block history, and compute the commitment.
 //!
 //! The mempool and the proposer validate transactions beforehand with [`check`], [`assess`] and
@@ -44,6 +44,7 @@ use crate::invariants::InvariantViolation;
 use crate::merkle;
 use crate::mmr;
 use crate::outcome::{DueEvent, Outcome, outcomes_root};
+use crate::pauses;
 use crate::records::Tip;
 use crate::rejection::{Rejection, Severity};
 use crate::smt;
@@ -255,6 +256,7 @@ pub fn apply(
     readiness::advance(&mut working)?;
     upgrades::advance(&mut working)?;
     seats::advance(&mut working)?;
+    pauses::record(&mut working, &block.header);
     Ok(Applied {
         changes: finish(working)?,
         outcomes,

@@ -59,6 +59,8 @@ pub(crate) const REGIONS: &[u8] = b"cr";
 pub(crate) const BASE_FEE: &[u8] = b"cb";
 /// The sum of all leaps of block time. It is stored from the first leap or step back.
 pub(crate) const LEAP_TOTAL: &[u8] = b"cl";
+/// The id of the first block after each long pause, by height.
+pub(crate) const PAUSES: &[u8] = b"cP";
 pub(crate) const DUE: &[u8] = b"cd";
 pub(crate) fn due_lane(lane: Lane) -> Vec<u8> {
     key(DUE, &[&[lane as u8]])

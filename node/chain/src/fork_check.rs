@@ -11,8 +11,10 @@ use std::time::Duration;
 use futures::future::join_all;
 use mesh30k_chain_core::proves_fork;
 use mesh30k_consensus::finality::halt::HaltContext;
+use mesh30k_consensus::finality::proposer::IDLE_BLOCK_MS;
 use mesh30k_consensus::finality::{Evidence, HaltCause, HaltReport};
 use mesh30k_ledger::finality::Certificate;
+use mesh30k_ledger::pauses::PAUSE_MIN_MS;
 use mesh30k_ledger::state::StateError;
 use mesh30k_ledger::types::{Epoch, Height, Round, TimeMs};
 use mesh30k_ledger::validator_set_change::signers;
@@ -27,6 +29,9 @@ use crate::{snapshot_trust, validator_set_proof};
 
 const TICK: Duration = Duration::from_secs(2);
 const PEERS_PER_TICK: usize = 8;
+
+// An idle chain must not record pauses.
+const _: () = assert!(PAUSE_MIN_MS >= 2 * IDLE_BLOCK_MS);
 
 /// Decides when to compare the chain with each peer. The sides of a fork meet on a new connection,
 /// but may differ only from the next block on. So the pause equals the age of the connection.
@@ -88,11 +93,12 @@ pub(crate) async fn halt_if_forked(ledger: &LedgerHandle, peers: Vec<PeerId>) ->
     let comparisons = peers.into_iter().map(|peer| compare(ledger, peer));
     for outcome in join_all(comparisons).await {
         match outcome {
-            Ok(Some(report)) => {
-                tracing::error!("{}", report.sentence);
-                // The evidence is not gossiped. It would jail the validators that must recover.
-                ledger.halt_state().persist(&report);
-                ledger.halt_state().set(&report);
+            Ok(Some((own, theirs))) => {
+                let evidence = Evidence::ConflictingFinals {
+                    first: own,
+                    second: theirs.clone(),
+                };
+                halt(ledger, &theirs, &[evidence]);
                 return true;
             }
             Ok(None) => {}
@@ -104,7 +110,35 @@ pub(crate) async fn halt_if_forked(ledger: &LedgerHandle, peers: Vec<PeerId>) ->
     false
 }
 
-async fn compare(ledger: &LedgerHandle, peer: PeerId) -> Result<Option<HaltReport>, StateError> {
+/// Records a halt, because `theirs` certifies a block of another branch.
+pub(crate) fn halt(ledger: &LedgerHandle, theirs: &Certificate, evidence: &[Evidence]) {
+    let reader = ledger.reader();
+    let tip = reader.tip();
+    let at = HaltContext {
+        context: &reader.context(),
+        last_final: (tip.height, tip.block),
+        reporter: reader.roster().node_of(&ledger.control().local_peer_id()),
+        now: TimeMs(clock::wall_ms()),
+    };
+    let report = HaltReport::new(
+        HaltCause::Forked,
+        theirs.height,
+        signers(theirs),
+        evidence,
+        &at,
+    );
+
+    tracing::error!("{}", report.sentence);
+    // The evidence is not gossiped. It would jail the validators that must recover.
+    ledger.halt_state().persist(&report);
+    ledger.halt_state().set(&report);
+}
+
+/// Returns this node's certificate and that of `peer`, if they prove a fork.
+async fn compare(
+    ledger: &LedgerHandle,
+    peer: PeerId,
+) -> Result<Option<(Certificate, Certificate)>, StateError> {
     let reader = ledger.reader();
     let tip = reader.tip();
     // While a member replays the ledger, its validators may be removed machines.
@@ -122,29 +156,7 @@ async fn compare(ledger: &LedgerHandle, peer: PeerId) -> Result<Option<HaltRepor
     let Some((own, _)) = stored.map_err(|error| StateError::Storage(error.to_string()))? else {
         return Ok(None);
     };
-    if !proves_fork(&authority, &own, &theirs) {
-        return Ok(None);
-    }
-
-    let at = HaltContext {
-        context: authority.context(),
-        last_final: (tip.height, tip.block),
-        reporter: reader.roster().node_of(&ledger.control().local_peer_id()),
-        now: TimeMs(clock::wall_ms()),
-    };
-    let height = theirs.height;
-    let culprits = signers(&theirs);
-    let evidence = Evidence::ConflictingFinals {
-        first: own,
-        second: theirs,
-    };
-    Ok(Some(HaltReport::new(
-        HaltCause::Forked,
-        height,
-        culprits,
-        &[evidence],
-        &at,
-    )))
+    Ok(proves_fork(&authority, &own, &theirs).then_some((own, theirs)))
 }
 
 /// Asks `peer` for its last certificate of this epoch and round, up to `height`. The answer is not

@@ -13,6 +13,7 @@ use mesh30k_consensus::finality::FinalTip;
 use mesh30k_consensus::finality::snapshot::{Assembler, Manifest, Pair, SnapshotError};
 use mesh30k_ledger::authority::Authority;
 use mesh30k_ledger::checkpoint::{Checkpoint, CheckpointError};
+use mesh30k_ledger::query;
 use mesh30k_ledger::types::{Hash, Height, TimeMs};
 use mesh30k_p2p::{Control, PeerId, RequestError};
 use mesh30k_runtime::clock::{monotonic, wall_us};
@@ -26,7 +27,7 @@ use super::peers::Peers;
 use super::requests::Requests;
 use super::set_change_sync::follow_set_changes;
 use super::wire::{GetBlocks, GetChunk, GetManifest, GetTip, SyncRequest};
-use super::{chain_gap, manifest_parts, snapshot_trust};
+use super::{chain_gap, fork_check, manifest_parts, snapshot_trust};
 
 /// Mean pause after a busy response. With jitter it stays below [`LATE_MS`], so that the chunk is
 /// not requested twice.
@@ -124,6 +125,7 @@ impl From<SnapshotFailed> for SnapshotSyncError {
     fn from(failed: SnapshotFailed) -> Self {
         match failed {
             SnapshotFailed::Refused(error) => Self::Refused(error),
+            SnapshotFailed::Forked => Self::Forked,
             SnapshotFailed::State(error) => Self::Storage(error.to_string()),
             SnapshotFailed::Storage(error) => Self::Storage(error.to_string()),
         }
@@ -329,16 +331,19 @@ impl<'a> SnapshotSync<'a> {
         if !allowed.map_err(SnapshotFailed::State)? {
             return Err(SnapshotSyncError::Unconfirmed);
         }
-        if crate::fork_check::halt_if_forked(self.ledger, sources).await {
+        if fork_check::halt_if_forked(self.ledger, sources).await {
             return Err(SnapshotSyncError::Forked);
         }
+
+        let certificate = assembler.manifest().manifest().certificate.clone();
         // Rebuilding a large state takes seconds. Do not await it: a recovery cancels this future,
         // and then writes too.
         let written = tokio::task::block_in_place(|| {
-            // Store the validator-set changes first, because proofs for the new state need them.
-            store.store_set_changes(&validator_set_changes)?;
-            store.install_snapshot(assembler, pairs)
+            store.install_snapshot(assembler, pairs, &validator_set_changes)
         });
+        if matches!(written, Err(SnapshotFailed::Forked)) {
+            fork_check::halt(self.ledger, &certificate, &[]);
+        }
         Ok(written?)
     }
 
@@ -568,12 +573,18 @@ async fn offer_of(
         follow_set_changes(ledger, control, peer, followed).await?;
     let own = ledger.reader().tip().height;
     let manifest = manifest.verify(&ledger.reader().context(), authority.validators(), own)?;
-    if ledger.trust().branch().drops(&manifest.manifest().header) {
+    // A recovery has already decided against the later blocks of an earlier round.
+    let header = &manifest.manifest().header;
+    let tip = ledger
+        .reader()
+        .read(query::tip)
+        .map_err(SnapshotFailed::State)?;
+    if header.round < tip.round || ledger.trust().branch().drops(header) {
         return Err(SnapshotSyncError::OtherBranch);
     }
     if let Some(checkpoint) = ledger.trust().checkpoint() {
         let (epoch, _) = authority.place();
-        checkpoint.check_header(&manifest.manifest().header)?;
+        checkpoint.check_header(header)?;
         checkpoint.check_validators(epoch, authority.validators())?;
         if epoch < checkpoint.epoch {
             return Err(SnapshotSyncError::BeforeCheckpoint);

@@ -320,7 +320,7 @@ impl Chain {
         for (index, chunk) in chunks.iter().enumerate() {
             pairs.extend(assembler.on_chunk(index, chunk).unwrap());
         }
-        target.install_snapshot(assembler, pairs).unwrap();
+        target.install_snapshot(assembler, pairs, &[]).unwrap();
         let taken = start.elapsed();
         assert_eq!(
             query::tip(&target).unwrap(),

@@ -5,6 +5,7 @@ use mesh30k_consensus::finality::snapshot::{Assembler, Chunker, Manifest, Pair, 
 use mesh30k_consensus::storage::{FrozenScan, ScanLimit, StoreError, Table};
 use mesh30k_ledger::features::validators::next_validators;
 use mesh30k_ledger::finality::{Commitment, ValidatorSet};
+use mesh30k_ledger::pauses;
 use mesh30k_ledger::query;
 use mesh30k_ledger::restore::{belongs_in_snapshot, restore};
 use mesh30k_ledger::signing::ChainContext;
@@ -33,6 +34,9 @@ pub enum SnapshotFailed {
     /// The snapshot is invalid or exceeds a limit.
     #[error("the snapshot was rejected")]
     Refused(#[from] SnapshotError),
+    /// The snapshot is certified, but does not descend from this node's last final block.
+    #[error("the snapshot is on another branch, and would undo final blocks")]
+    Forked,
     /// The state cannot be read.
     #[error("cannot read the ledger state for a snapshot")]
     State(#[from] StateError),
@@ -122,13 +126,15 @@ impl LedgerStore {
     }
 
     /// Replaces the local state with a fully downloaded snapshot, if it matches its certificate.
+    /// `set_changes` are the verified changes that lead to its signers.
     ///
     /// # Errors
-    /// Fails if the state differs from the certified state, or on a storage error.
+    /// Fails if the state differs from the certified state or shows a fork, or on a storage error.
     pub fn install_snapshot(
         &self,
         assembler: Assembler,
         pairs: Vec<Pair>,
+        set_changes: &[ValidatorSetChange],
     ) -> Result<FinalTip, SnapshotFailed> {
         let manifest = assembler.manifest().manifest();
         let header = manifest.header;
@@ -148,6 +154,12 @@ impl LedgerStore {
                 Err("the state root or the block MMR root does not match the certificate")
             }
         })?;
+        if pauses::shows_fork(self, &restored.changes)? {
+            return Err(SnapshotFailed::Forked);
+        }
+
+        // Store the validator-set changes first, because proofs for the new state need them.
+        self.store_set_changes(set_changes)?;
         // No further block may come, and a recovery must prove the state that it starts from.
         self.store_snapshot_proof(&certificate, commitment)?;
         // This node never executes the snapshot's block, so it must store that block's

@@ -17,6 +17,7 @@ use mesh30k_consensus::storage::{ScanLimit, StoreError, Table, Write, WriteBatch
 use mesh30k_ledger::codec::{decode, encode};
 use mesh30k_ledger::finality::{Certificate, Header};
 use mesh30k_ledger::operation::Operation;
+use mesh30k_ledger::pauses::is_pause;
 use mesh30k_ledger::query;
 use mesh30k_ledger::transaction::SignedTransaction;
 use mesh30k_ledger::types::{AccountId, Height, NodeId, TxId};
@@ -34,8 +35,6 @@ const PRUNED_BELOW_KEY: &[u8] = b"ledger/pruned-below";
 const KEPT_ACCOUNT_PREFIX: &[u8] = b"ledger/kept-account/";
 /// Key prefix of the anchors. The rest of the key is the height.
 const ANCHOR_PREFIX: &[u8] = b"ledger/anchor/";
-/// A validator that is restored with its memory stays in its term, but its blocks show a pause.
-const ANCHOR_PAUSE_MS: u64 = 60_000;
 /// Maximum number and size of the blocks in one batch, so that pruning does not delay a commit for
 /// long.
 const BATCH: ScanLimit = ScanLimit {
@@ -328,7 +327,7 @@ fn list_entries(list: &mut WriteBatch, stored: &StoredBlock) {
 
 fn is_anchor(parent: &Header, block: &Header) -> bool {
     (parent.epoch, parent.round, parent.term) != (block.epoch, block.round, block.term)
-        || block.time.since_ms(parent.time) >= ANCHOR_PAUSE_MS
+        || is_pause(parent.time, block.time)
 }
 
 fn anchor_key(height: Height) -> Vec<u8> {

@@ -311,7 +311,7 @@ fn snapshot_is_isolated_from_new_blocks() {
         }
         assert!(view.chunk(chunks).unwrap().is_none());
         assert_eq!(
-            new.install_snapshot(assembler, pairs).unwrap().height,
+            new.install_snapshot(assembler, pairs, &[]).unwrap().height,
             Height(3)
         );
     });

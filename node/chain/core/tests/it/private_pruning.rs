@@ -157,7 +157,7 @@ fn member_recovers_the_mesh_right_after_a_snapshot() {
         let pairs = assembler
             .on_chunk(0, &view.chunk(0).unwrap().unwrap())
             .unwrap();
-        survivor.install_snapshot(assembler, pairs).unwrap();
+        survivor.install_snapshot(assembler, pairs, &[]).unwrap();
     });
     served.unwrap();
     recover_alone(&survivor, NodeId(1), &key(8), &key(1), genesis.time).unwrap();

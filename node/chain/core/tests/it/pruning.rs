@@ -3,13 +3,14 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use mesh30k_chain_core::LedgerStore;
+use mesh30k_chain_core::{LedgerStore, SnapshotFailed};
+use mesh30k_consensus::finality::snapshot::Assembler;
 use mesh30k_consensus::storage::{FlushMode, MemDisk};
 use mesh30k_ledger::genesis::Genesis;
 use mesh30k_ledger::types::Height;
 use proptest::prelude::*;
 
-use crate::export::{account, finalise_after, genesis, key, pay, whole};
+use crate::export::{account, finalise_after, genesis, key, newcomer, pay, whole};
 
 /// The time between two blocks made by `pay`.
 const BLOCK_MS: u64 = 100;
@@ -78,6 +79,57 @@ fn certificate_of_the_block_at_which_a_fork_would_start_is_kept() {
     let anchors =
         [2, 3, 4, 5].map(|height| store.anchor(Height(height)).unwrap().map(|it| it.height.0));
     assert_eq!(anchors, [None, Some(3), Some(3), None]);
+}
+
+/// Returns a chain with these gaps between its blocks.
+fn chain_with_gaps(genesis: &Genesis, gaps_ms: &[u64]) -> LedgerStore {
+    let store = newcomer(genesis);
+    for gap_ms in gaps_ms {
+        finalise_after(&store, genesis, &key(9), *gap_ms, Vec::new());
+    }
+    store
+}
+
+/// Installs the state of `source`, without any of its blocks or certificates.
+fn sync(genesis: &Genesis, own: &LedgerStore, source: &LedgerStore) -> Result<(), SnapshotFailed> {
+    let mut installed = None;
+    source.with_snapshot(genesis.context(), |view| {
+        let view = view.unwrap();
+        let manifest = view.manifest.clone();
+        let verified = manifest.verify(&genesis.context(), &genesis.validators, Height(0));
+        let mut assembler = Assembler::new(verified.unwrap());
+        let chunk = view.chunk(0).unwrap().unwrap();
+        let pairs = assembler.on_chunk(0, &chunk).unwrap();
+        installed = Some(own.install_snapshot(assembler, pairs, &[]));
+    })?;
+    installed.unwrap().map(drop)
+}
+
+#[test]
+fn snapshot_replaces_an_ancestor_but_not_another_branch() {
+    const HOUR_MS: u64 = 3_600_000;
+    let genesis = genesis("pruning");
+    let source = chain_with_gaps(&genesis, &[1, HOUR_MS, 1, HOUR_MS, 1, HOUR_MS]);
+
+    let ancestors: [&[u64]; 4] = [&[], &[1], &[1, HOUR_MS], &[1, HOUR_MS, 1, HOUR_MS, 1]];
+    for gaps_ms in ancestors {
+        sync(&genesis, &chain_with_gaps(&genesis, gaps_ms), &source).unwrap();
+    }
+
+    // The pause at the fork is on the source's side, on this node's side, or on both.
+    let forks: [&[u64]; 4] = [
+        &[1, 1],
+        &[1, HOUR_MS, 1, 1, 1],
+        &[1, HOUR_MS, HOUR_MS],
+        &[1, 2 * HOUR_MS],
+    ];
+    for gaps_ms in forks {
+        let own = chain_with_gaps(&genesis, gaps_ms);
+        let tip = own.final_tip().unwrap();
+        let synced = sync(&genesis, &own, &source);
+        assert!(matches!(synced, Err(SnapshotFailed::Forked)), "{gaps_ms:?}");
+        assert_eq!(own.final_tip().unwrap(), tip);
+    }
 }
 
 #[test]

@@ -330,7 +330,7 @@ fn assert_snapshot_keeps_set_change(genesis: &Genesis, peer: &LedgerStore) {
                     .unwrap(),
             );
         }
-        new.install_snapshot(assembler, pairs).unwrap();
+        new.install_snapshot(assembler, pairs, &[]).unwrap();
     });
     shown.unwrap();
     assert_eq!(new.validator_set_changes().unwrap(), [change]);
