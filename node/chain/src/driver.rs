@@ -21,6 +21,7 @@ use mesh30k_runtime::{clock, lanes, supervise};
 use tokio::sync::Notify;
 
 use super::handle::LedgerHandle;
+use super::missed_votes::MISSED_MS;
 use super::peers::Peers;
 use super::wire::{GetBlocks, GetVotes, ValidatorNotice, Votes};
 
@@ -47,6 +48,8 @@ pub(crate) struct ValidatorDriver {
     pub(crate) control: Control,
     /// The monotonic time at which opening or writing the sign log failed with an I/O error.
     pub(crate) sign_log_failed_at: Option<TimeMs>,
+    /// The height of the last vote that this loop has sent.
+    pub(crate) voted_height: Height,
 }
 
 /// The reason an event loop ended.
@@ -152,11 +155,15 @@ impl ValidatorDriver {
             return;
         };
         let from = self.peers.node_of(&inbound.peer).unwrap_or(NodeId(0));
+        if matches!(notice, ValidatorNotice::Vote(_) | ValidatorNotice::TooLate)
+            && let Some(side) = self.ledger.role().validator()
+        {
+            side.vote_tracker().on_vote(from);
+        }
+
         match notice {
+            ValidatorNotice::TooLate => {}
             ValidatorNotice::Vote(vote) => {
-                if let Some(side) = self.ledger.role().validator() {
-                    side.vote_tracker().on_vote(from);
-                }
                 self.shared
                     .core()
                     .push(|tracker| tracker.on_vote(now(), from, *vote));
@@ -192,9 +199,12 @@ impl ValidatorDriver {
         }
     }
 
-    fn perform(&self, effect: Effect) {
+    fn perform(&mut self, effect: Effect) {
         match effect {
-            Effect::SendVote(signed) => self.broadcast(&ValidatorNotice::Vote(signed)),
+            Effect::SendVote(signed) => {
+                self.voted_height = signed.vote.height;
+                self.broadcast(&ValidatorNotice::Vote(signed));
+            }
             Effect::Finalized(done) => {
                 let _span = block_span(
                     done.stored.certificate.height,
@@ -202,6 +212,9 @@ impl ValidatorDriver {
                 )
                 .entered();
                 self.track_votes(&done.stored.certificate);
+                if self.is_too_late(done.stored.certificate.height) {
+                    self.broadcast(&ValidatorNotice::TooLate);
+                }
                 self.ledger.replication().publish(
                     &done.stored,
                     &done.changes,
@@ -227,6 +240,17 @@ impl ValidatorDriver {
                 self.ledger.replication().halt(&report);
             }
         }
+    }
+
+    /// Returns whether only slowness has kept this validator from voting on the final block at
+    /// `height`. Of several blocks that became final together, only the last one counts.
+    fn is_too_late(&self, height: Height) -> bool {
+        let fsync_wait = self.ledger.reader().store().sync_time().running;
+        let core = self.shared.core();
+        let can_vote = core.tracker.is_voting()
+            && !core.is_read_only()
+            && fsync_wait < Duration::from_millis(MISSED_MS);
+        can_vote && self.voted_height < height && height == core.tracker.tip().height
     }
 
     fn track_votes(&self, certificate: &Certificate) {

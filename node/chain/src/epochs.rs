@@ -438,6 +438,7 @@ impl Epochs {
             peers,
             control,
             sign_log_failed_at,
+            voted_height: tip.height,
         };
         Ok(EpochRole::Validator(
             Box::new(driver),

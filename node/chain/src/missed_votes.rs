@@ -3,6 +3,9 @@
 //! A certificate needs only a quorum of votes, so certificates do not reveal that one validator has
 //! stopped signing. Only the other validators receive every vote, so they track which votes are
 //! missing.
+//!
+//! A validator with a slow disk or link may see every block become final before it can vote. It
+//! then tells the others so, and they do not report it.
 
 use std::collections::BTreeMap;
 
@@ -14,7 +17,7 @@ use super::role::ValidatorSide;
 /// Minimum number of consecutive missed votes before a validator is reported.
 const MISSED_BLOCKS: u64 = 8;
 /// Minimum duration of a streak of missed votes before a validator is reported, in ms.
-const MISSED_MS: u64 = 10_000;
+pub(crate) const MISSED_MS: u64 = 10_000;
 
 /// A streak of final blocks without a vote from one validator.
 #[derive(Clone, Copy, Debug)]

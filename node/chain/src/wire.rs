@@ -122,6 +122,8 @@ pub enum ValidatorNotice {
     DisputedHeader(Box<SignedHeader>),
     /// The sender's state in the agreement that precedes its vote.
     Stance(Box<Stance>),
+    /// The sender is able to vote, but a block became final before it had voted.
+    TooLate,
 }
 
 requests! {

@@ -63,8 +63,19 @@ impl Mesh {
         accounts: Vec<GenesisAccount>,
         after_blocks: u64,
     ) -> Self {
+        let stores = (0..validators + observers).map(|_| in_memory()).collect();
+        Self::start_on(validators, stores, accounts, after_blocks).await
+    }
+
+    /// Like [`Self::start_with`], with one node on each store. The validators come first.
+    pub(crate) async fn start_on(
+        validators: usize,
+        stores: Vec<Arc<dyn KvStore>>,
+        accounts: Vec<GenesisAccount>,
+        after_blocks: u64,
+    ) -> Self {
         let dir = tempfile::tempdir().unwrap();
-        let identities: Vec<NodeIdentity> = (0..validators + observers)
+        let identities: Vec<NodeIdentity> = (0..stores.len())
             .map(|index| {
                 NodeIdentity::load_or_create(&dir.path().join(format!("{index}/keys"))).unwrap()
             })
@@ -85,7 +96,7 @@ impl Mesh {
                     &dir,
                     after_blocks,
                     counters,
-                    in_memory(),
+                    Arc::clone(&stores[index]),
                 )
                 .await,
             );
@@ -344,7 +355,7 @@ fn relay_gossip(node: &mut BaseServices) {
     });
 }
 
-fn in_memory() -> Arc<dyn KvStore> {
+pub(crate) fn in_memory() -> Arc<dyn KvStore> {
     Arc::new(MemDisk::new(FlushMode::Immediate).open())
 }
 

@@ -11,10 +11,12 @@ mod sponsor;
 mod upgrades;
 mod wallet;
 
+use std::sync::Arc;
 use std::time::Duration;
 
-use fixture::{Mesh, SNAPSHOT_AFTER_BLOCKS, transfer};
+use fixture::{Mesh, SNAPSHOT_AFTER_BLOCKS, in_memory, transfer};
 use mesh30k_chain::{EvidenceKind, EvidenceState, LedgerHandle, SubmitError, TxStatus};
+use mesh30k_consensus::storage::{FlushMode, MemDisk};
 use mesh30k_ledger::query;
 use mesh30k_ledger::rejection::Rejection;
 use mesh30k_ledger::types::{Height, NodeId, Uftns};
@@ -419,4 +421,30 @@ async fn validator_stops_signing_when_key_is_duplicated() {
         "{said:?}"
     );
     assert_eq!(mesh.metrics[0].conduct.missed.get(), 1);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn validator_with_a_slow_disk_is_not_reported() {
+    let slow = MemDisk::new(FlushMode::Manual);
+    let stores = vec![in_memory(), in_memory(), in_memory(), Arc::new(slow.open())];
+    mesh30k_runtime::supervise::spawn("slow-disk", async move {
+        loop {
+            tokio::time::sleep(Duration::from_secs(1)).await;
+            slow.flush();
+        }
+    });
+    let mesh = Mesh::start_on(4, stores, Vec::new(), SNAPSHOT_AFTER_BLOCKS).await;
+
+    // These are enough blocks, over enough time, to report a validator that misses them all.
+    let fast = &mesh.nodes[0].ledger;
+    for nonce in 0..12 {
+        tokio::time::sleep(Duration::from_secs(1)).await;
+        let signed = transfer(&mesh, nonce, Uftns::ftns(1));
+        let id = fast.transactions().submit(signed).unwrap();
+        for node in &mesh.nodes {
+            let transactions = node.ledger.transactions();
+            transactions.wait_final(&id, FINAL).await.unwrap();
+        }
+        assert_eq!(fast.health().missing_votes(), Vec::<String>::new());
+    }
 }
