@@ -198,7 +198,7 @@ impl ApiState {
         )
     }
 
-    /// Returns the problems that do not affect readiness.
+    /// Returns the problems that do not affect readiness, except a slow disk.
     pub(super) fn warnings(&self) -> Vec<ReportedProblem> {
         let health = self.ledger().health();
         // A private mesh may report an outage in place of the stall.
@@ -236,7 +236,7 @@ impl ApiState {
             Kind::Upgrade,
             self.ledger().reader().upgrade_warning(),
         ));
-        warnings.extend(super::slowness::warnings(self));
+        warnings.extend(about(Kind::Unreachable, super::slowness::links(self)));
         let copy = self
             .copy_report()
             .and_then(|report| report.warning(clock::monotonic()));
@@ -272,6 +272,7 @@ impl ApiState {
             .filter(|clock| clock.bound_us.is_finite());
         AlertInputs {
             not_ready: self.not_ready(),
+            slow_disk: super::slowness::disk(self),
             warnings: self.warnings(),
             clock_offset_us: clock.map_or(0, |clock| round_us(clock.offset_us)),
             system_ahead_us: clock::system_ahead_us(),

@@ -2,12 +2,10 @@
 
 use std::time::Duration;
 
-use mesh30k_api::diagnosis::FindingKind as Kind;
 use mesh30k_consensus::storage::SyncTime;
 use mesh30k_consensus::storage::blocking::disk_wait;
 use mesh30k_ledger::types::NodeId;
 
-use super::alerts::ReportedProblem;
 use super::state::ApiState;
 
 /// Even a busy hard disk is usually faster than this.
@@ -17,22 +15,23 @@ const HANGING_FSYNC: Duration = Duration::from_secs(5);
 /// Distance alone does not explain this round trip: the longest between data centres is 315 ms.
 const SLOW_ROUND_TRIP: Duration = Duration::from_millis(500);
 
-/// Reports this node's disk, and its links to the peers that it keeps connected.
-pub(super) fn warnings(state: &ApiState) -> Vec<ReportedProblem> {
-    let reader = state.ledger().reader();
-    let roster = reader.roster();
+/// Reports this node's disk.
+pub(super) fn disk(state: &ApiState) -> Option<String> {
+    // If a write hangs, its fsync never starts.
+    let mut time = state.ledger().reader().store().sync_time();
+    time.running = time.running.max(disk_wait());
+    slow_disk(time)
+}
+
+/// Reports this node's links to the peers that it keeps connected.
+pub(super) fn links(state: &ApiState) -> Option<String> {
+    let roster = state.ledger().reader().roster();
     let peers = state.control().peers();
     let round_trips = peers
         .iter()
         .filter(|info| info.reserved)
         .filter_map(|info| Some((info.rtt?, roster.node_of(&info.peer)?)));
-
-    // If a write hangs, its fsync never starts.
-    let mut time = reader.store().sync_time();
-    time.running = time.running.max(disk_wait());
-    let disk = slow_disk(time).map(|text| (Kind::Disk, text));
-    let links = slow_links(round_trips.collect()).map(|text| (Kind::Unreachable, text));
-    disk.into_iter().chain(links).collect()
+    slow_links(round_trips.collect())
 }
 
 fn slow_disk(time: SyncTime) -> Option<String> {

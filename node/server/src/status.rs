@@ -42,11 +42,15 @@ pub(super) async fn ready(State(state): State<ApiState>) -> Result<String, ApiEr
             Err(_) => ApiError::starting(detail),
         });
     }
-    let warnings = state
-        .warnings()
+    let warnings = warning_sentences(super::slowness::disk(&state), &state.warnings())
         .into_iter()
-        .map(|(_, warning)| format!("warning: {warning}\n"));
+        .map(|warning| format!("warning: {warning}\n"));
     Ok(iter::once("ready\n".to_owned()).chain(warnings).collect())
+}
+
+/// Lists a slow disk first, because it can cause the other warnings.
+fn warning_sentences(slow_disk: Option<String>, others: &[ReportedProblem]) -> Vec<String> {
+    slow_disk.into_iter().chain(sentences(others)).collect()
 }
 
 /// Returns the node's metrics followed by libp2p's, in the Prometheus text format.
@@ -155,7 +159,7 @@ pub(super) fn current_status(state: &ApiState) -> Status {
         replay: state.replay().to_owned(),
         alerts: Vec::new(),
         not_ready: sentences(&alert_inputs.not_ready),
-        warnings: sentences(&alert_inputs.warnings),
+        warnings: warning_sentences(alert_inputs.slow_disk.clone(), &alert_inputs.warnings),
         // `in_force` fails if the node is unregistered or the ledger state is unreadable. The error
         // can be ignored, because other status fields report both cases.
         freezes: in_force(state).unwrap_or_default(),

@@ -51,6 +51,8 @@ pub(super) type ReportedProblem = (Kind, String);
 #[derive(Default)]
 pub(super) struct AlertInputs {
     pub(super) not_ready: Vec<ReportedProblem>,
+    /// The warning of a slow or hanging disk.
+    pub(super) slow_disk: Option<String>,
     pub(super) warnings: Vec<ReportedProblem>,
     /// Mesh time minus the node clock.
     pub(super) clock_offset_us: i64,
@@ -169,11 +171,26 @@ pub(super) fn alerts(status: &Status, alert_inputs: &AlertInputs) -> Vec<Finding
             .file_expires
             .and_then(|expires| network_file(expires, now)),
     );
+    if let Some(message) = &alert_inputs.slow_disk {
+        all.push(slow_disk(message, &all));
+    }
     all.sort_by_key(|alert| (alert.severity, alert.kind));
     all.chunk_by(|a, b| (a.severity, a.kind) == (b.severity, b.kind))
         .flat_map(bounded)
         .map(punctuated)
         .collect()
+}
+
+/// A node whose disk is slow seems to lose its peers and its blocks. So the disk takes the severity
+/// of those alerts, which sorts it before them.
+fn slow_disk(message: &str, others: &[Finding]) -> Finding {
+    let symptoms = [Kind::Down, Kind::Paused, Kind::Unreachable, Kind::Behind];
+    let severity = others
+        .iter()
+        .filter(|alert| symptoms.contains(&alert.kind))
+        .map(|alert| alert.severity)
+        .min();
+    severity.unwrap_or(Warn).of_error(Kind::Disk, message)
 }
 
 /// Gives the cause and the remedy a capital letter and a full stop.

@@ -275,6 +275,19 @@ fn alerts_are_sorted_capped_and_resist_advice_injection() {
 }
 
 #[test]
+fn slow_disk_is_named_before_the_network() {
+    let alone = found(|_, seen, _| seen.slow_disk = Some("slow disk".into()));
+    is_only(&alone, Warn, "Slow disk");
+
+    let cut_off = found(|status, seen, _| {
+        status.peers = 0;
+        seen.slow_disk = Some("slow disk".into());
+    });
+    is_only(&cut_off[..1], Fail, "Slow disk");
+    is_only(&cut_off[1..], Fail, "No peer");
+}
+
+#[test]
 fn outage_is_reported_once_before_its_consequences() {
     let found = found(|_, seen, _| {
         seen.not_ready.push((Kind::Behind, "no block".into()));
