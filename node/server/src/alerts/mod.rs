@@ -24,9 +24,6 @@ use mesh30k_runtime::disk::DiskState;
 
 /// Maximum number of alerts listed per kind and severity. The rest are summarised as a count.
 const ALERTS_PER_KIND_MAX: usize = 8;
-/// Alert threshold for the error bound of mesh time. The bound is half the round-trip time to a
-/// validator, so network distance alone can add tens of milliseconds.
-const CLOCK_BOUND_US: u64 = 100_000;
 /// Alert threshold for the system clock's offset from mesh time. Transaction expiry depends on the
 /// system clock.
 const CLOCK_OFFSET_US: u64 = 2_000_000;
@@ -526,34 +523,28 @@ fn disk(status: &Status) -> Option<Finding> {
     Some(Warn.of(Kind::Disk, cause).with_remedy(remedy))
 }
 
+/// Reports a system clock that is certainly wrong. The error bound of mesh time is no alert: it is
+/// half a round trip, so it only shows the distance to the validators.
 fn clock(alert_inputs: &AlertInputs) -> Option<Finding> {
     let ahead_us = alert_inputs
         .system_ahead_us
         .saturating_sub(alert_inputs.clock_offset_us);
     let apart_us = ahead_us.unsigned_abs();
     let bound_us = alert_inputs.clock_bound_us?;
-    if apart_us > CLOCK_OFFSET_US.saturating_add(bound_us) {
-        let side = if ahead_us > 0 { "ahead of" } else { "behind" };
-        let cause = format!(
-            "this machine's clock is {} {side} mesh time",
-            SpanMs(apart_us / 1_000)
-        );
-        let remedy = "synchronise the clock";
-        return Some(
-            Warn.of(Kind::Clock, cause)
-                .with_remedy(remedy)
-                .with_command("timedatectl set-ntp true"),
-        );
-    }
-    if bound_us <= CLOCK_BOUND_US {
+    if apart_us <= CLOCK_OFFSET_US.saturating_add(bound_us) {
         return None;
     }
+
+    let side = if ahead_us > 0 { "ahead of" } else { "behind" };
     let cause = format!(
-        "this node's mesh time is accurate only to within {}",
-        SpanMs(bound_us / 1_000)
+        "this machine's clock is {} {side} mesh time",
+        SpanMs(apart_us / 1_000)
     );
-    let remedy = "reduce the latency to the validators or the load on this machine";
-    Some(Warn.of(Kind::Clock, cause).with_remedy(remedy))
+    Some(
+        Warn.of(Kind::Clock, cause)
+            .with_remedy("synchronise the clock")
+            .with_command("timedatectl set-ntp true"),
+    )
 }
 
 fn duty(row: &DutyRow) -> Option<Finding> {

@@ -29,7 +29,7 @@ fn found(change: impl FnOnce(&mut Status, &mut AlertInputs, &mut OwnAccount)) ->
     };
     let network_ends = Some(NOW.plus_ms(NOTICE_MS));
     let mut alert_inputs = AlertInputs {
-        clock_bound_us: Some(CLOCK_BOUND_US),
+        clock_bound_us: Some(1_000),
         network_ends,
         ..AlertInputs::default()
     };
@@ -113,11 +113,6 @@ fn each_fault_raises_one_alert() {
         &found(|_, seen, _| seen.outage.is_self_reported_down = true),
         Warn,
         "its agents count as offline",
-    );
-    is_only(
-        &found(|_, seen, _| seen.clock_bound_us = Some(131_000)),
-        Warn,
-        "within 131 ms",
     );
     is_only(
         &found(|_, seen, _| seen.network_ends = Some(NOW.plus_ms(60_000))),
@@ -238,6 +233,18 @@ fn partition_alert_needs_missing_blocks_and_heartbeats() {
         Fail,
         "This node receives neither blocks nor agent heartbeats",
     );
+}
+
+#[test]
+fn distant_node_is_warned_only_about_a_wrong_clock() {
+    let [right, wrong] = [-300_000, -3_000_000].map(|ahead_us| {
+        found(|_, seen, _| {
+            seen.clock_bound_us = Some(450_000);
+            seen.system_ahead_us = ahead_us;
+        })
+    });
+    assert_eq!(right, []);
+    is_only(&wrong, Warn, "behind mesh time");
 }
 
 #[test]
