@@ -34,11 +34,9 @@ use super::warm_up::WarmUp;
 use super::wire::{AnswerCount, Message};
 
 /// Timeout for the first reports from newly subscribed sectors. Both sides may have to open a
-/// stream first, which makes five round trips.
+/// stream first, which makes five round trips. A near sector's report does not shorten it, because
+/// the most distant sector needs the most lead time.
 const WAIT_US: i64 = 4_000_000;
-/// Shorter timeout, used once at least one sector has reported. One report is enough for a plan,
-/// and the other sectors' coordinators may be dead.
-const PARTIAL_WAIT_US: i64 = 400_000;
 /// Maximum number of waiting plan and start requests.
 const WAITING_MAX: usize = 64;
 /// Maximum age of the target time for `Strategy::AtOnce`, which uses the planning time as its
@@ -124,7 +122,7 @@ impl Orchestrator {
         }
         let now = context.clock.now();
         for (since_us, ask) in std::mem::take(&mut self.waiting) {
-            if self.wait_ends_us(context, since_us, &ask) <= now.wall_us {
+            if since_us.saturating_add(WAIT_US) <= now.wall_us {
                 debug!(
                     waited_us = now.wall_us.saturating_sub(since_us),
                     "stopped waiting for lead-time reports"
@@ -156,26 +154,19 @@ impl Orchestrator {
     }
 
     /// Returns the earliest deadline of the waiting requests (wall clock).
-    pub(super) fn next_answer_us(&self, context: &Context) -> Option<i64> {
+    pub(super) fn next_answer_us(&self) -> Option<i64> {
         self.waiting
             .iter()
-            .map(|(since_us, ask)| self.wait_ends_us(context, *since_us, ask))
+            .map(|(since_us, _)| since_us.saturating_add(WAIT_US))
             .min()
     }
 
-    /// Returns a request's deadline. After the deadline, the request runs without the missing
-    /// reports.
-    fn wait_ends_us(&self, context: &Context, since_us: i64, ask: &OrchestratorRequest) -> i64 {
-        let can_plan = needed_sectors(context, ask)
-            .iter()
-            .any(|sector| self.subscriptions.is_fresh(*sector, since_us));
-        since_us.saturating_add(if can_plan { PARTIAL_WAIT_US } else { WAIT_US })
-    }
-
+    /// Returns whether every needed sector has reported or is known to be lost.
     fn has_reports_for(&self, context: &Context, ask: &OrchestratorRequest, now: &Now) -> bool {
-        needed_sectors(context, ask)
-            .iter()
-            .all(|sector| !self.subscriptions.awaits(*sector, now.wall_us))
+        let health = context.view.health();
+        needed_sectors(context, ask).iter().all(|sector| {
+            health.silent.contains(sector) || !self.subscriptions.awaits(*sector, now.wall_us)
+        })
     }
 
     /// Validates an event, counts its enrolled agents, and sends it to the coordinators.

@@ -153,7 +153,7 @@ impl Router {
         let wall_us = [
             Some(self.next_refresh_us),
             self.host.next_wakeup_us(&self.context),
-            self.orchestrator.next_answer_us(&self.context),
+            self.orchestrator.next_answer_us(),
         ];
         let next_us = mesh_us
             .chain(wall_us.into_iter().flatten())

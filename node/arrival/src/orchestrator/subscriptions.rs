@@ -127,7 +127,7 @@ impl Subscriptions {
         !self.is_fresh(sector, now_us) && !self.missed.contains(&sector)
     }
 
-    pub(super) fn is_fresh(&self, sector: SectorId, now_us: i64) -> bool {
+    fn is_fresh(&self, sector: SectorId, now_us: i64) -> bool {
         self.heard
             .get(&sector)
             .is_some_and(|at| now_us.saturating_sub(*at) <= FRESH_US)

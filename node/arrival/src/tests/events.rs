@@ -4,6 +4,7 @@ use mesh30k_api::events::{EventReport, PlanRequest, Purpose};
 use mesh30k_arrival_core::event::{ArrivalParams, EventId, EventKind, Strategy};
 use mesh30k_membership_core::agent_state::AgentState;
 use mesh30k_membership_core::heartbeat::AgentReport;
+use mesh30k_runtime::clock::monotonic;
 use mesh30k_types::time::TimeUs;
 
 use super::super::*;
@@ -257,6 +258,21 @@ async fn planning_subscribes_outsider_to_all_sectors() {
     let after = outsider.warm_up();
     assert_eq!((after.watched, after.sectors), (2, 2));
     assert!(after.is_warm(900_000), "{after:?}");
+    outsider.stop();
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn near_report_does_not_end_the_wait_for_a_distant_sector() {
+    const FIVE_ROUND_TRIPS_MS: u64 = 5 * 600;
+    let trio = Trio::start();
+    trio.warm().await;
+    trio.kill(2);
+    let outsider = trio.outsider();
+
+    let asked = monotonic();
+    let request = PlanRequest::default();
+    outsider.plan(&request, Directory::default()).await.unwrap();
+    assert!(monotonic().since_ms(asked) >= FIVE_ROUND_TRIPS_MS);
     outsider.stop();
 }
 

@@ -17,9 +17,9 @@ use parking_lot::Mutex;
 use super::handle::MeshHandle;
 use crate::control::WhoLeads;
 
-/// Maximum time to wait for a failover. It exceeds both the lease duration and the time for an
-/// election.
-const FAILOVER_MS: u64 = 8_000;
+/// Maximum time to wait for a failover. With a round trip of 600 ms and an fsync of 1 s, an
+/// election and the first new lease take about 10 s.
+const FAILOVER_MS: u64 = 12_000;
 /// Time for a new cluster lead to measure its agents' clock offsets. The lead needs them to
 /// schedule work for an event's target time.
 const SETTLE: Duration = Duration::from_secs(1);
