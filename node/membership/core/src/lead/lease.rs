@@ -7,7 +7,8 @@ use serde::{Deserialize, Serialize};
 
 use crate::fencing::FencingToken;
 
-/// Duration of a lease (6 s).
+/// Duration of a lease (6 s). A renewal has 3 s to reach the lead. That takes two round trips, and
+/// no fsync.
 pub const LEASE_US: i64 = 6_000_000;
 /// Interval between lease renewals (3 s).
 pub const LEASE_RENEW_US: i64 = 3_000_000;

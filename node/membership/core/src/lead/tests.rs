@@ -7,7 +7,7 @@ use proptest::prelude::*;
 
 use super::*;
 use crate::fencing::FencingToken;
-use crate::heartbeat::{BatchKind, VerifiedBatch};
+use crate::heartbeat::{BatchKind, FORWARD_EVERY_US, VerifiedBatch};
 use crate::registry::{HostHeartbeat, Registry};
 use crate::test_support::{batch, context, key, registration, report};
 
@@ -215,6 +215,36 @@ fn commit(manager: &mut LeaseManager, table: &mut LeaseTable, index: &mut u64, n
     for grant in manager.decide(table, now) {
         *index += 1;
         table.grant(FencingToken::new(1, *index), grant).unwrap();
+    }
+}
+
+#[test]
+fn distant_lead_keeps_its_lease_despite_lost_packets() {
+    const STEP_US: i64 = 100_000;
+    const ROUND_TRIP_US: i64 = 600_000;
+    const RETRANSMISSION_US: i64 = 1_000_000;
+    // The lead's loop may send a keepalive half a second late.
+    const KEEPALIVE_GAP_US: i64 = FORWARD_EVERY_US + 500_000 + RETRANSMISSION_US + STEP_US;
+    // A renewal is committed, and then travels through a hub.
+    const RENEWAL_US: i64 = 2 * ROUND_TRIP_US + RETRANSMISSION_US;
+
+    let mut manager = manager(&[1, 2], &[]);
+    let mut table = LeaseTable::new();
+    let mut index = 0;
+    let mut history = Vec::new();
+    for step in 0..1_000 {
+        let now = T0.plus_us(step * STEP_US);
+        manager.on_seen(NodeId(2), now);
+        if step * STEP_US % KEEPALIVE_GAP_US == 0 {
+            manager.on_seen(NodeId(1), now);
+        }
+        commit(&mut manager, &mut table, &mut index, now);
+        history.push((now, *table.get(CLUSTER).unwrap()));
+    }
+
+    for (decided_at, lease) in history {
+        let holder = lease.holder(decided_at.plus_us(RENEWAL_US));
+        assert_eq!(holder.map(|(node, _)| node), Some(NodeId(1)));
     }
 }
 
