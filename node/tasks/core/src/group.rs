@@ -20,10 +20,14 @@ const HOLD: Backoff = Backoff::from_millis(4_000, 300_000);
 /// Gangs that have yielded come back further apart than they left, so that one finds the hosts
 /// free.
 const BACKOFF_JITTER_FACTOR: u64 = 3;
-/// The time for syncing the decision to disk, and for the hosts to pass it on.
+/// The time for the requester and the hosts to pass the decision on.
 const LEAD_MS_MIN: u64 = 500;
 /// The start time is this many round trips ahead, which allows for a retransmission.
 const LEAD_ROUND_TRIPS: u64 = 3;
+/// The decision is synced before it is sent, and may have to wait for a sync that is running.
+const LEAD_SYNCS: u64 = 2;
+/// A longer sync was a stall, which says nothing about the next one.
+const SYNC_MS_MAX: u64 = 4_000;
 
 /// What a group has achieved so far.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
@@ -154,10 +158,12 @@ impl Barrier {
     }
 }
 
-/// Returns the start time for hosts of which the slowest has answered in `round_trip_ms`.
-pub fn start_time(round_trip_ms: u64, now: MeshTimeUs) -> MeshTimeUs {
+/// Returns the start time for hosts of which the slowest has answered in `round_trip_ms`. The
+/// requester's last sync took `sync_ms`.
+pub fn start_time(round_trip_ms: u64, sync_ms: u64, now: MeshTimeUs) -> MeshTimeUs {
     let lead_ms = round_trip_ms
         .saturating_mul(LEAD_ROUND_TRIPS)
+        .saturating_add(sync_ms.min(SYNC_MS_MAX).saturating_mul(LEAD_SYNCS))
         .saturating_add(LEAD_MS_MIN);
     now.plus_us(i64::try_from(lead_ms.saturating_mul(1_000)).unwrap_or(i64::MAX))
 }
@@ -174,6 +180,15 @@ mod tests {
         let mut barrier = Barrier::new(2);
         assert_eq!(barrier.poll(2, 1, 3, 0, TimeMs(0)), Decision::Wait);
         assert_eq!(barrier.poll(2, 1, 3, 0, TimeMs(GRACE_MS)), Decision::Start);
+    }
+
+    #[test]
+    fn start_time_allows_for_distance_and_a_slow_disk() {
+        let leads_ms =
+            [(0, 0), (600, 0), (0, 1_000), (0, u64::MAX)].map(|(round_trip_ms, sync_ms)| {
+                start_time(round_trip_ms, sync_ms, MeshTimeUs(0)).0 / 1_000
+            });
+        assert_eq!(leads_ms, [500, 2_300, 2_500, 8_500]);
     }
 
     #[test]

@@ -7,6 +7,7 @@ use std::sync::{Arc, Weak};
 
 use mesh30k_blobs::{Lease, Protection};
 use mesh30k_ledger::types::{Hash, NodeId, Uftns};
+use mesh30k_runtime::clock::monotonic;
 use mesh30k_store::{Batch, Store, StoreError};
 use mesh30k_tasks_core::attached::CallChain;
 use mesh30k_tasks_core::payer::waiting_reason;
@@ -54,6 +55,7 @@ pub(super) struct StoredTask {
     version: watch::Sender<u64>,
     /// The version up to which [`Self::sync`] has made the events durable.
     synced: tokio::sync::Mutex<u64>,
+    last_sync_ms: AtomicU64,
     /// The outputs that no client has read yet, by part. The leases protect them from eviction.
     outputs: Mutex<BTreeMap<u32, Lease>>,
     /// Protects the checkpoint of each part from eviction.
@@ -127,6 +129,7 @@ impl StoredTask {
             // Starting from the time makes the version increase across restarts, too.
             version: watch::Sender::new(now().0.saturating_mul(1_000)),
             synced: tokio::sync::Mutex::default(),
+            last_sync_ms: AtomicU64::new(0),
             outputs: Mutex::default(),
             checkpoints: Mutex::default(),
             sent: Mutex::new(sent),
@@ -372,10 +375,19 @@ impl StoredTask {
         if *synced < wanted {
             let covered = *self.version.borrow();
             let task = Arc::clone(self);
+            let started = monotonic();
             blocking(move || task.journal.sync()).await?;
             *synced = covered;
+
+            let took_ms = monotonic().since_ms(started);
+            self.last_sync_ms.store(took_ms, Ordering::Relaxed);
         }
         Ok(())
+    }
+
+    /// Returns how long the last [`Self::sync`] waited for the disk.
+    pub(super) fn last_sync_ms(&self) -> u64 {
+        self.last_sync_ms.load(Ordering::Relaxed)
     }
 
     /// Adds a timeline entry for a part.

@@ -28,6 +28,8 @@ pub trait Effects {
     fn system_time(&self) -> TimeMs;
     /// Returns the mesh time, in which a gang starts.
     fn mesh_time(&self) -> MeshTimeUs;
+    /// Returns how long the last sync of the task's events took.
+    fn last_sync_ms(&self) -> u64;
     /// Returns a random number for jitter.
     fn random(&mut self) -> u64;
     /// Returns the name of a node, as people know it.

@@ -142,7 +142,11 @@ impl<E: Effects> Driver<'_, E> {
             .map(|target| target.candidate.latency_ms)
             .max()
             .unwrap_or(0);
-        let start_at = start_time(round_trip_ms, self.effects.mesh_time());
+        let start_at = start_time(
+            round_trip_ms,
+            self.effects.last_sync_ms(),
+            self.effects.mesh_time(),
+        );
         self.effects.log(Event::Scheduled { start_at });
     }
 

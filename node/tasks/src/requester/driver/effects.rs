@@ -106,6 +106,10 @@ impl Effects for NodeEffects<'_> {
         self.funding.context.services.mesh.now()
     }
 
+    fn last_sync_ms(&self) -> u64 {
+        self.funding.task.last_sync_ms()
+    }
+
     fn random(&mut self) -> u64 {
         // Jitter only has to differ between nodes.
         getrandom::u64().unwrap_or_else(|_| monotonic_us())

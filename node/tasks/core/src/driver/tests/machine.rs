@@ -137,6 +137,10 @@ impl Effects for Machine {
         MeshTimeUs(0).plus_us(self.system_ms as i64 * 1_000)
     }
 
+    fn last_sync_ms(&self) -> u64 {
+        0
+    }
+
     fn random(&mut self) -> u64 {
         SplitMix::new(self.system_ms).below(1 << 32)
     }
