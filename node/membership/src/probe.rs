@@ -21,13 +21,15 @@ use mesh30k_types::time::TimeUs;
 use mesh30k_types::wire::EnvelopeCodec;
 use rustix::io::Errno;
 use tokio::net::{TcpStream, lookup_host};
-use tokio::time::timeout;
+use tokio::time::{Instant, timeout};
 
 use crate::control::ControlMessage;
 
 /// Timeout for each protocol layer: DNS, TCP connection, libp2p handshake, chain identification
 /// (the greeting) and clock request.
 const LAYER_TIMEOUT: Duration = Duration::from_secs(4);
+/// The libp2p handshake also gets this many round trips, as measured by the TCP connection.
+const HANDSHAKE_ROUND_TRIPS: u32 = 5;
 /// Maximum number of resolved addresses tried per host name.
 const SOCKETS_MAX: usize = 8;
 
@@ -105,7 +107,9 @@ async fn probe(context: &ChainContext, address: &str) -> io::Result<Probe> {
     config.wanted_peers = 0;
     let (control, mut events) = mesh30k_p2p::spawn(config).map_err(io::Error::other)?;
     let call = async {
-        let peer = greet(&control, &mut events, target.connect().await?).await?;
+        let started = Instant::now();
+        let socket = target.connect().await?;
+        let peer = greet(&control, &mut events, socket, started.elapsed()).await?;
         if target.peer.is_some_and(|meant| meant != peer) {
             return Err(ProbeFailure::OtherKey);
         }
@@ -218,9 +222,11 @@ async fn greet(
     control: &Control,
     events: &mut Events,
     socket: SocketAddr,
+    round_trip: Duration,
 ) -> Result<PeerId, ProbeFailure> {
+    let limit = LAYER_TIMEOUT + round_trip * HANDSHAKE_ROUND_TRIPS;
     let address = tcp_address(socket.ip(), socket.port());
-    let Ok(Ok(())) = timeout(LAYER_TIMEOUT, control.dial(address)).await else {
+    let Ok(Ok(())) = timeout(limit, control.dial(address)).await else {
         return Err(ProbeFailure::NoNode);
     };
     let greeting = async {
