@@ -118,10 +118,10 @@ impl<F: SignFile> Validator<F> {
         let accusation = core.censorship.check(now, view, watched);
         accused.extend(accusation);
         // A leader can send heartbeats to too few validators for a suspension, but to enough to
-        // block an election.
-        let deserted = accusation
-            .filter(|(node, _)| Some(*node) == followed && unserved.len() >= validators / 2);
-        let stays_deserted = core.censorship.stays_deserted(deserted.is_some());
+        // block an election. The desertion is timed while its delay grows, and not afterwards.
+        let is_deserted = followed.is_some() && unserved.len() >= validators / 2;
+        let stays_deserted = core.censorship.stays_deserted(is_deserted);
+        let deserted = accusation.filter(|(node, _)| stays_deserted && Some(*node) == followed);
         accused.remove(&self.me);
         let disputed = core.tracker.disputed_header();
         let mut check = CensorshipCheck {
@@ -167,7 +167,6 @@ impl<F: SignFile> Validator<F> {
             group.suspend(offence.member, offence.kind, term, offence.evidence);
         }
         if let Some((node, kind)) = deserted
-            && stays_deserted
             && check.suspensions.is_empty()
         {
             self.shared.core().censorship.on_suspension(node);

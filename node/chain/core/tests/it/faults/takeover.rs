@@ -179,9 +179,10 @@ fn leader_cannot_stay_by_reaching_one_follower() {
         let Siege {
             scene, offender, ..
         } = Siege::start(1, Takeover::Election, Abuse::Divide).await;
-        // Only one follower suspends the attacker, so it can still win four more elections: the
-        // three of its burst, and one that the rate limit refills meanwhile.
-        SimRuntime::sleep(Duration::from_millis(4 * FAILOVER_MS)).await;
+        // One follower suspends the attacker after 10 s. It can still win four more elections: the
+        // three of its burst, and one that the rate limit refills meanwhile. With the 20 s of
+        // `goes_on`, the limit is 32 s.
+        SimRuntime::sleep(Duration::from_secs(12)).await;
         scene.goes_on().await;
         for node in scene.honest() {
             let offences = scene.world.common.process(node).unwrap().group.offences();
