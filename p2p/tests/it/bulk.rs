@@ -1,11 +1,16 @@
 //! Tests of bulk connections. A proxy that pauses the main connection shows which one carries data.
 
+use std::collections::BTreeMap;
+use std::future::poll_fn;
 use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use futures::StreamExt as _;
+use futures::stream::FuturesUnordered;
+use libp2p::core::muxing::StreamMuxerExt as _;
 use libp2p::core::upgrade::OutboundConnectionUpgrade as _;
-use libp2p::noise;
+use libp2p::{noise, yamux};
 use mesh30k_p2p::{
     Config, Control, Lane, MAX_STRIKES, Multiaddr, PeerClass, PeerClassifier, RequestError,
     TransportKind, Tunnel, port_of, tcp_address, through_any_relay,
@@ -14,7 +19,7 @@ use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _, copy_bidirectional};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::Notify;
 use tokio::time::timeout;
-use tokio_util::compat::{FuturesAsyncReadCompatExt as _, TokioAsyncReadCompatExt as _};
+use tokio_util::compat::{Compat, FuturesAsyncReadCompatExt as _, TokioAsyncReadCompatExt as _};
 
 use crate::support::{Node, TIMEOUT, config, connect, eventually, start};
 
@@ -57,6 +62,23 @@ pub(crate) async fn assert_closed(mut ends: [Tunnel; 2]) {
 fn bulk_connections(node: &Node) -> u64 {
     let counters = node.control.counters().node;
     counters.bulk_opened - counters.bulk_closed
+}
+
+fn noise_of(n: u8) -> noise::Config {
+    let noise = noise::Config::new(&config(n, TransportKind::Net).keypair).unwrap();
+    noise.with_prologue(b"/mesh30k/bulk/1".to_vec())
+}
+
+/// Opens a bulk connection with the key of node `n`. Returns `None` if it is not admitted.
+async fn dial_by_hand(n: u8, to: &Node) -> Option<noise::Output<Compat<TcpStream>>> {
+    let address = ("127.0.0.1", port_of(&to.address).unwrap());
+    let mut socket = TcpStream::connect(address).await.unwrap();
+    socket.write_u8(b'B').await.unwrap();
+
+    let handshake = noise_of(n).upgrade_outbound(socket.compat(), "");
+    let mut socket = handshake.await.unwrap().1.compat();
+    socket.read_u8().await.ok()?;
+    Some(socket.into_inner())
 }
 
 /// A TCP proxy in front of a node. Its first connection is the main connection.
@@ -118,12 +140,10 @@ async fn either_end_gets_a_second_connection_from_the_dialler() {
     }
 }
 
-#[tokio::test]
-async fn relayed_data_avoids_the_main_connections_to_the_relay() {
-    let relay = node(1, |it| it.is_relay = true).await;
-    let proxies = [Proxy::start(&relay).await, Proxy::start(&relay).await];
-    let a = node(2, |it| it.bootstrap = vec![proxies[0].address.clone()]).await;
-    let b = node(3, |it| it.bootstrap = vec![proxies[1].address.clone()]).await;
+/// Starts two nodes that have a bulk circuit. Each reaches the relay at its own address.
+async fn relayed_pair([of_a, of_b]: [Multiaddr; 2]) -> [Node; 2] {
+    let a = node(2, |it| it.bootstrap = vec![of_a]).await;
+    let b = node(3, |it| it.bootstrap = vec![of_b]).await;
     for end in [&a, &b] {
         end.control.listen_at_relays(true).unwrap();
         eventually("it has a reservation", || {
@@ -133,6 +153,14 @@ async fn relayed_data_avoids_the_main_connections_to_the_relay() {
     }
     a.control.add_address(b.id(), through_any_relay()).unwrap();
     echo(&a, &b).await;
+    [a, b]
+}
+
+#[tokio::test]
+async fn relayed_data_avoids_the_main_connections_to_the_relay() {
+    let relay = node(1, |it| it.is_relay = true).await;
+    let proxies = [Proxy::start(&relay).await, Proxy::start(&relay).await];
+    let [a, b] = relayed_pair(proxies.each_ref().map(|proxy| proxy.address.clone())).await;
 
     for proxy in &proxies {
         proxy.pause_main.notify_one();
@@ -140,6 +168,71 @@ async fn relayed_data_avoids_the_main_connections_to_the_relay() {
     echo(&a, &b).await;
     echo(&b, &a).await;
     assert_eq!([&a, &relay, &b].map(bulk_connections), [2, 2, 2]);
+}
+
+#[tokio::test]
+async fn public_relay_ends_a_circuit_after_64_mib() {
+    let relay = node(1, |it| it.is_relay = true).await;
+    let [a, b] = relayed_pair([relay.full_address(), relay.full_address()]).await;
+    let [mut sender, mut receiver] = tunnel(&a.control, &b.control).await;
+    assert_eq!(a.control.counters().node.bulk_fallbacks, 0);
+
+    tokio::spawn(async move { sender.write_all(&vec![7; 65 << 20]).await });
+    let mut received_mib = 0;
+    let mut buffer = vec![0; 1 << 20];
+    while received_mib < 65 && receiver.read_exact(&mut buffer).await.is_ok() {
+        received_mib += 1;
+    }
+    // The data in flight may be lost.
+    assert!((32..64).contains(&received_mib), "{received_mib} MiB");
+}
+
+#[tokio::test]
+async fn public_relay_allows_16_circuits_from_one_peer_and_16_to_one() {
+    const LIMIT: usize = 16;
+    const CIRCUITS_PER_PAIR: usize = 10;
+    for pairs in [[(2, 3), (2, 4)], [(2, 4), (3, 4)]] {
+        let mut relay = node(1, |it| it.is_relay = true).await;
+        let mut peers = BTreeMap::new();
+        for n in 2..=4 {
+            // A circuit stays open while its destination waits for the handshake.
+            let mut peer = node(n, |it| it.timing.handshake = 10 * TIMEOUT).await;
+            connect(&mut peer, &mut relay).await;
+            peers.insert(n, peer);
+        }
+
+        let mut circuits = Vec::new();
+        for (source, destination) in pairs {
+            let socket = dial_by_hand(source, &relay).await.unwrap();
+            let upgrade = yamux::Config::default().upgrade_outbound(socket, "");
+            let mut muxer = upgrade.await.unwrap();
+            let protocol = format!("/mesh30k/bulk-hop/1/{}", peers[&destination].id());
+            let header = [
+                &[u8::try_from(protocol.len()).unwrap()],
+                protocol.as_bytes(),
+            ]
+            .concat();
+            for _ in 0..CIRCUITS_PER_PAIR {
+                let stream = poll_fn(|cx| muxer.poll_outbound_unpin(cx)).await;
+                let mut stream = stream.unwrap().compat();
+                stream.write_all(&header).await.unwrap();
+                circuits.push(stream);
+            }
+            tokio::spawn(poll_fn(move |cx| muxer.poll_inbound_unpin(cx)));
+        }
+
+        let excess = circuits.len() - LIMIT;
+        let reads: FuturesUnordered<_> = circuits.iter_mut().map(|it| it.read_u8()).collect();
+        let refusals = timeout(TIMEOUT, reads.take(excess).count()).await;
+        assert!(refusals.is_ok(), "{pairs:?}: too many circuits are open");
+
+        let mut open = 0;
+        for circuit in circuits {
+            let handshake = noise_of(2).upgrade_outbound(circuit.into_inner(), "");
+            open += usize::from(handshake.await.is_ok());
+        }
+        assert_eq!(open, LIMIT, "{pairs:?}");
+    }
 }
 
 #[tokio::test]
@@ -192,20 +285,11 @@ async fn only_a_connected_peer_is_admitted_and_only_four_times() {
     let mut victim = node(1, |_| {}).await;
     let mut peer = node(CONNECTED, |_| {}).await;
     connect(&mut peer, &mut victim).await;
-    let address = ("127.0.0.1", port_of(&victim.address).unwrap());
 
     for (n, expected) in [(STRANGER, 0), (CONNECTED, 4)] {
-        let noise = noise::Config::new(&config(n, TransportKind::Net).keypair).unwrap();
-        let noise = noise.with_prologue(b"/mesh30k/bulk/1".to_vec());
         let mut admitted = Vec::new();
         for _ in 0..6 {
-            let mut socket = TcpStream::connect(address).await.unwrap();
-            socket.write_u8(b'B').await.unwrap();
-            let handshake = noise.clone().upgrade_outbound(socket.compat(), "");
-            let mut socket = handshake.await.unwrap().1.compat();
-            if socket.read_u8().await.is_ok() {
-                admitted.push(socket);
-            }
+            admitted.extend(dial_by_hand(n, &victim).await);
         }
         assert_eq!(admitted.len(), expected);
     }
