@@ -23,6 +23,9 @@ pub const FULL_EVERY: u32 = 12;
 const SEQUENCE_AHEAD_MAX: u64 = 1 << 48;
 /// Noise threshold for measured delays (5 %). Smaller relative changes are not reported.
 const NOISE_PPM: u32 = 50_000;
+/// Smaller absolute changes of a delay wait for the next full batch, too. On a LAN, nearly every
+/// measurement differs from the last by more than 5 %.
+const NOISE_US: u64 = 1_000;
 /// Noise threshold for reliability and drift (one percentage point). Smaller changes are not
 /// reported.
 const SHARE_NOISE_PPM: u32 = 10_000;
@@ -281,7 +284,7 @@ fn is_change(old: &AgentReport, new: &AgentReport) -> bool {
     has_new_facts(old, new)
         || delays
             .into_iter()
-            .any(|(old, new)| change_ppm(new, old) >= NOISE_PPM)
+            .any(|(old, new)| change_ppm(new, old) >= NOISE_PPM && old.abs_diff(new) >= NOISE_US)
         || old.reliability_ppm.is_some() != new.reliability_ppm.is_some()
         || shares
             .into_iter()

@@ -169,6 +169,21 @@ fn sender_reports_periodically_and_early_on_jump() {
 }
 
 #[test]
+fn delta_omits_the_jitter_of_a_lan() {
+    let reported = [(300, 330), (30_000, 33_000)].map(|(old_us, new_us)| {
+        let mut sender = HeartbeatSender::new(NodeId(1), 0);
+        sender.observe(report(1, old_us)).unwrap();
+        sender.poll(T0, Hlc::default()).unwrap();
+        sender.on_committed(1);
+
+        sender.observe(report(1, new_us)).unwrap();
+        let delta = sender.poll(sender.next_wakeup(), Hlc::default());
+        delta.unwrap().reports.len()
+    });
+    assert_eq!(reported, [0, 1]);
+}
+
+#[test]
 fn sender_skips_past_sequence_of_earlier_run() {
     let mut sender = HeartbeatSender::new(NodeId(1), 5);
     sender.observe(report(1, 1)).unwrap();
