@@ -123,8 +123,8 @@ impl Default for Timing {
             gossip_heartbeat: Duration::from_secs(3),
             discovery: Duration::from_secs(10),
             guest_lifetime: Duration::from_secs(30),
-            keepalive: Duration::from_secs(3),
-            member_silence: Duration::from_secs(8),
+            keepalive: Duration::from_secs(5),
+            member_silence: Duration::from_secs(10),
         }
     }
 }

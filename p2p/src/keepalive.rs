@@ -31,7 +31,7 @@ const FRAME: [u8; 12] = [0, 1, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0];
 /// A distant member may be silent for this many round trips more. TCP's retransmission timeout
 /// exceeds a round trip and doubles, so three losses in a row take more than seven.
 const EXTRA_ROUND_TRIPS: u32 = 10;
-const EXTRA_SILENCE_MAX: Duration = Duration::from_secs(12);
+const EXTRA_SILENCE_MAX: Duration = Duration::from_secs(10);
 
 /// What the keepalives of all connections share.
 pub(crate) struct Keepalives {

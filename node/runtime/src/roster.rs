@@ -176,10 +176,10 @@ impl Roster {
     }
 
     /// Returns the interval for a routine request to every member of a private mesh. It grows with
-    /// the mesh, from 15 s for three members to two minutes, so that the traffic does not.
+    /// the mesh, from 30 s for three members to two minutes, so that the traffic does not.
     pub fn survey_interval_ms(&self) -> u64 {
-        const PER_MEMBER_MS: u64 = 15_000;
-        PER_MEMBER_MS * (self.nodes.len() as u64).saturating_sub(2).clamp(1, 8)
+        const PER_MEMBER_MS: u64 = 30_000;
+        PER_MEMBER_MS * (self.nodes.len() as u64).saturating_sub(2).clamp(1, 4)
     }
 
     /// Returns the agents that `node` hosts.
