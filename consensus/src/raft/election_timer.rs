@@ -12,6 +12,7 @@ use mesh30k_backoff::Backoff;
 use openraft::type_config::{AsyncRuntime, TypeConfigExt};
 use openraft::{Config, Instant as _, Raft, RaftState};
 
+use crate::raft::elections::Elections;
 use crate::raft::gate::Gate;
 use crate::raft::type_config::RaftConfig;
 use crate::raft::{GroupConfig, StateMachine};
@@ -24,15 +25,17 @@ const DELAY_MIN_MS: u64 = 250;
 const SPREAD_PER_VOTER: Backoff = Backoff::from_millis(200, 800);
 /// Time that a round of pre-votes gets before the next delay begins. A later grant still counts.
 const PRE_VOTE_PAUSE: Duration = Duration::from_millis(400);
+/// Time that a rival gets after this member's pre-vote, to win the others and ask for votes. That
+/// takes up to one and a half round trips.
+const HEAD_START: Duration = Duration::from_millis(900);
 
 /// The task that starts one member's elections.
 pub(crate) struct ElectionTimer<RT: AsyncRuntime> {
     pub(crate) config: GroupConfig,
     pub(crate) raft: Raft<RaftConfig<RT>, StateMachine<RT>>,
-    /// Weak, so that this task does not keep the application's database open.
+    /// These are weak, so that this task does not keep the application's database open.
     pub(crate) gate: Weak<Gate>,
-    /// The term in which this member started.
-    pub(crate) first_term: u64,
+    pub(crate) elections: Weak<Elections>,
 }
 
 enum Election {
@@ -55,6 +58,13 @@ impl<RT: AsyncRuntime> ElectionTimer<RT> {
             };
 
             RaftConfig::<RT>::sleep(delay).await;
+
+            // Wait only once, so that repeated requests cannot postpone the election indefinitely.
+            let pre_vote_age = self.elections.upgrade()?.pre_vote_age();
+            if let Some(remaining) = pre_vote_age.and_then(|age| HEAD_START.checked_sub(age)) {
+                RaftConfig::<RT>::sleep(remaining).await;
+            }
+
             if let Election::Due(_) = self.check().await? {
                 tracing::debug!(group = %self.config.id, ?delay, "no leader; asking for pre-votes");
                 let with_pre_vote = true;
@@ -68,13 +78,14 @@ impl<RT: AsyncRuntime> ElectionTimer<RT> {
     async fn check(&self) -> Option<Election> {
         let state = self.raft.with_raft_state(State::of::<RT>).await.ok()?;
         let gate = self.gate.upgrade()?;
+        let first_term = self.elections.upgrade()?.first_term;
         let timeout = self.config.timing.election_timeout();
         if state.is_leader || gate.is_read_only() {
             return Some(Election::NotDue(timeout));
         }
 
         // A member that has just started has no leader and no election to wait for.
-        let is_starting = state.term <= self.first_term && gate.heard() == 0;
+        let is_starting = state.term <= first_term && gate.heard() == 0;
         if !is_starting && state.vote_age < timeout {
             return Some(Election::NotDue(timeout.saturating_sub(state.vote_age)));
         }
@@ -83,9 +94,7 @@ impl<RT: AsyncRuntime> ElectionTimer<RT> {
             return Some(Election::Due(Duration::ZERO));
         }
 
-        let failed_elections = state
-            .term
-            .saturating_sub(state.log_term.max(self.first_term));
+        let failed_elections = state.term.saturating_sub(state.log_term.max(first_term));
         let failed_elections = u32::try_from(failed_elections).unwrap_or(u32::MAX);
         let spread_ms = SPREAD_PER_VOTER.delay_ms(failed_elections) * state.voters;
         Some(Election::Due(random_delay::<RT>(spread_ms)))

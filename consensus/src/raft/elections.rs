@@ -5,10 +5,11 @@
 //! openraft sees the term, and shows it whenever it asks another member to adopt that term. Term 1
 //! needs no proof.
 //!
-//! Two members whose pre-vote requests cross would both become candidates and split the vote. That
-//! is costly here, because every term counts against a candidate's rate limit. Two rules break the
-//! tie:
+//! Two members that ask for pre-votes at about the same time would both become candidates and split
+//! the vote. That costs an election timeout, and every term counts against a candidate's rate
+//! limit. One rule for each order of events breaks the tie:
 //!
+//! - A member that has just granted a pre-vote postpones its own request.
 //! - A member ignores the pre-vote of a member with a lower id if it has granted that member a
 //!   pre-vote while its own request was in flight. A Byzantine member gains nothing from this,
 //!   because it could withhold its pre-vote anyway.
@@ -390,6 +391,12 @@ impl Elections {
             state.pre_voted_at.insert(candidate, now);
         }
         Ok(self.sign(stage, term, candidate))
+    }
+
+    /// Returns the time since this member last granted a pre-vote.
+    pub(crate) fn pre_vote_age(&self) -> Option<Duration> {
+        let granted_at = *self.state.lock().pre_voted_at.values().max()?;
+        Some(self.now().saturating_sub(granted_at))
     }
 
     pub(crate) fn has_voted(&self, term: u64, candidate: MemberId) -> bool {

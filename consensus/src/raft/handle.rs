@@ -130,7 +130,7 @@ impl<RT: AsyncRuntime> Group<RT> {
             config,
             raft: raft.clone(),
             gate: Arc::downgrade(&gate),
-            first_term: elections.first_term,
+            elections: Arc::downgrade(&elections),
         };
         drop(RaftConfig::<RT>::spawn(timer.run()));
         Ok(Self {

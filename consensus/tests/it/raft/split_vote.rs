@@ -6,26 +6,37 @@ use std::time::Duration;
 use openraft::type_config::AsyncRuntime;
 use openraft_rt_sim::SimRuntime;
 
-use crate::raft::sim::net::{Conditions, now_ms};
+use crate::raft::sim::net::now_ms;
 use crate::raft::step_down::{ELECTION_MS, group_of, wait_for_leader};
 
-/// One-way latency. It is large compared with the random part of the election timeout, so pre-vote
-/// requests often cross.
-const LATENCY_US: u64 = 100_000;
+/// It is large compared with the random part of the election timeout, so pre-vote requests often
+/// cross.
+const ROUND_TRIP_MS: u64 = 200;
 /// One election and four round trips.
-const FAILOVER_MAX_MS: u64 = ELECTION_MS + 8 * LATENCY_US / 1_000;
+const FAILOVER_MAX_MS: u64 = ELECTION_MS + 4 * ROUND_TRIP_MS;
+/// Round trips between Virginia, Frankfurt, Tokyo and São Paulo, in ms. Source:
+/// `testnet/emulator/data/aws.csv.gz`.
+const ROUND_TRIPS_MS: [(u64, u64, u64); 6] = [
+    (1, 2, 93),
+    (1, 3, 150),
+    (1, 4, 115),
+    (2, 3, 227),
+    (2, 4, 203),
+    (3, 4, 257),
+];
 
 /// Crashes the leader. Returns the number of terms and the time in ms until another member leads.
-async fn fail_over(seed: u64, members: u64) -> (u64, u64) {
+async fn fail_over(seed: u64, members: u64, round_trips_ms: &[(u64, u64, u64)]) -> (u64, u64) {
     let (mut cluster, leader) = group_of(seed, members).await;
     SimRuntime::sleep(Duration::from_secs(1)).await;
     let term = cluster.group(leader).unwrap().term();
     let from = now_ms();
     cluster.crash(leader).await;
-    cluster.net.set_conditions(Conditions {
-        delay_us: LATENCY_US..LATENCY_US + 1,
-        ..Conditions::FAIR
-    });
+    for &(one, other, round_trip_ms) in round_trips_ms {
+        let way = Duration::from_millis(round_trip_ms) / 2;
+        cluster.net.set_latency(one, other, way);
+    }
+
     let next = wait_for_leader(&cluster, leader).await;
     (cluster.group(next).unwrap().term() - term, now_ms() - from)
 }
@@ -34,11 +45,12 @@ async fn fail_over(seed: u64, members: u64) -> (u64, u64) {
 /// the group without a leader for 4 election timeouts.
 #[test]
 fn simultaneous_pre_votes_do_not_split_the_vote() {
+    let equal = ROUND_TRIPS_MS.map(|(one, other, _)| (one, other, ROUND_TRIP_MS));
     for members in [3, 4] {
         let failovers = (1..=24).map(|seed| {
             (
                 seed,
-                SimRuntime::with_seed(seed).block_on(fail_over(seed, members)),
+                SimRuntime::with_seed(seed).block_on(fail_over(seed, members, &equal)),
             )
         });
         let slow: Vec<_> = failovers
@@ -49,4 +61,18 @@ fn simultaneous_pre_votes_do_not_split_the_vote() {
             "{members} members, (seed, (terms, ms)): {slow:?}"
         );
     }
+}
+
+/// A member can ask for pre-votes after it has answered a near rival, and win before that rival has
+/// heard from a distant member. Their requests then never cross.
+#[test]
+fn unequal_distances_do_not_split_the_vote() {
+    let mut splits = Vec::new();
+    for seed in 1..=48 {
+        let (terms, _) = SimRuntime::with_seed(seed).block_on(fail_over(seed, 4, &ROUND_TRIPS_MS));
+        if terms > 1 {
+            splits.push(seed);
+        }
+    }
+    assert!(splits.is_empty(), "seeds {splits:?}");
 }
