@@ -16,21 +16,34 @@ use crate::counters::Live;
 use crate::link_delay::LinkDelays;
 use crate::spawner::Spawner;
 
-/// Idle time before the first TCP keepalive probe.
-const PROBE_AFTER: Duration = Duration::from_secs(4);
 const PROBE_EVERY: Duration = Duration::from_secs(1);
-/// Time without an acknowledgement after which the kernel closes a main connection of a public
-/// network. At a round trip of 600 ms, TCP can resend a packet three times.
-const PUBLIC_SILENCE_MAX: Duration = Duration::from_secs(12);
-/// The same where another mechanism notices a dead peer first. A bulk connection ends with its main
-/// connection, and a private mesh has [`crate::keepalive`].
-const FALLBACK_SILENCE_MAX: Duration = Duration::from_secs(60);
+/// For a main connection of a public network. At a round trip of 600 ms, TCP can resend a packet
+/// three times.
+const PUBLIC: Liveness = Liveness {
+    probe_after: Duration::from_secs(4),
+    silence_max: Duration::from_secs(12),
+};
+/// For a connection whose dead peer another mechanism notices first. A bulk connection ends with its
+/// main connection, and a private mesh has [`crate::keepalive`]. Probes only keep NAT mappings alive.
+const FALLBACK: Liveness = Liveness {
+    probe_after: Duration::from_secs(20),
+    silence_max: Duration::from_secs(60),
+};
 /// Limit on the unsent data in the kernel (`TCP_NOTSENT_LOWAT`). The rest waits in the multiplexer,
 /// where the streams take turns. Data in flight does not count.
 #[cfg(target_os = "linux")]
 const UNSENT_BYTES_MAX: u32 = 64 << 10;
 
 pub(crate) type Socket = CountedSocket<Either<Compat<DuplexStream>, Compat<TcpStream>>>;
+
+/// How the kernel detects a dead connection.
+#[derive(Clone, Copy)]
+struct Liveness {
+    /// Idle time before the first TCP keepalive probe.
+    probe_after: Duration,
+    /// Time without an acknowledgement after which the kernel closes the connection.
+    silence_max: Duration,
+}
 
 /// What all TCP sockets of a node share.
 pub(crate) struct Sockets {
@@ -44,26 +57,26 @@ pub(crate) struct Sockets {
 impl Sockets {
     /// Prepares the socket of a main connection. `dialled` is `None` if the peer has dialled.
     pub(crate) fn main(&self, socket: TcpStream, dialled: Option<&Multiaddr>) -> Socket {
-        let silence_max = if self.is_membership_closed {
-            FALLBACK_SILENCE_MAX
+        let liveness = if self.is_membership_closed {
+            FALLBACK
         } else {
-            PUBLIC_SILENCE_MAX
+            PUBLIC
         };
-        self.prepare(socket, dialled, silence_max)
+        self.prepare(socket, dialled, liveness)
     }
 
     /// Like [`Self::main`], for a bulk connection.
     pub(crate) fn bulk(&self, socket: TcpStream, dialled: Option<&Multiaddr>) -> Socket {
-        self.prepare(socket, dialled, FALLBACK_SILENCE_MAX)
+        self.prepare(socket, dialled, FALLBACK)
     }
 
     fn prepare(
         &self,
         socket: TcpStream,
         dialled: Option<&Multiaddr>,
-        silence_max: Duration,
+        liveness: Liveness,
     ) -> Socket {
-        if let Err(error) = set_options(&socket, silence_max) {
+        if let Err(error) = set_options(&socket, liveness) {
             tracing::debug!(%error, "failed to set TCP options; relying on pings to detect a dead connection");
         }
         let socket = match dialled.and_then(|address| self.delays.of(address)) {
@@ -82,23 +95,24 @@ impl Sockets {
 ///
 /// Keepalive is used instead of frequent libp2p pings, which would time out when the peer's process
 /// is busy. Keepalive probes are answered by the peer's kernel as long as its buffers have space.
-fn set_options(socket: &TcpStream, silence_max: Duration) -> io::Result<()> {
+fn set_options(socket: &TcpStream, liveness: Liveness) -> io::Result<()> {
     socket.set_nodelay(true)?;
     if socket.peer_addr()?.ip().is_loopback() {
         return Ok(());
     }
 
-    let probes = silence_max.saturating_sub(PROBE_AFTER).as_secs() / PROBE_EVERY.as_secs();
+    let probing = liveness.silence_max.saturating_sub(liveness.probe_after);
+    let probes = probing.as_secs() / PROBE_EVERY.as_secs();
     let socket = SockRef::from(socket);
     socket.set_tcp_keepalive(
         &TcpKeepalive::new()
-            .with_time(PROBE_AFTER)
+            .with_time(liveness.probe_after)
             .with_interval(PROBE_EVERY)
             .with_retries(u32::try_from(probes).map_err(io::Error::other)?),
     )?;
     #[cfg(target_os = "linux")]
     {
-        socket.set_tcp_user_timeout(Some(silence_max))?;
+        socket.set_tcp_user_timeout(Some(liveness.silence_max))?;
         socket.set_tcp_notsent_lowat(UNSENT_BYTES_MAX)?;
     }
     Ok(())
