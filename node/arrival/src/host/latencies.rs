@@ -13,8 +13,7 @@ use super::super::wire::Estimate;
 
 /// Ratio (p95 - median) / (p90 - median) of a normal distribution, in thousandths.
 const Q95_OF_Q90_MILLI: u64 = 1_284;
-/// Latency drift is rounded down to a multiple of 10 %. Otherwise noise would change the value
-/// constantly, and each change adds an update to the heartbeat.
+/// Latency drift is rounded down to a multiple of 10 %, so that noise does not count as drift.
 const DRIFT_STEP_PPM: u32 = 100_000;
 
 #[derive(Clone, Debug, Default)]

@@ -26,9 +26,8 @@ const NOISE_PPM: u32 = 50_000;
 /// Smaller absolute changes of a delay wait for the next full batch, too. On a LAN, nearly every
 /// measurement differs from the last by more than 5 %.
 const NOISE_US: u64 = 1_000;
-/// Noise threshold for reliability and drift (one percentage point). Smaller changes are not
-/// reported.
-const SHARE_NOISE_PPM: u32 = 10_000;
+/// Noise threshold for reliability (one percentage point). Smaller changes are not reported.
+const RELIABILITY_NOISE_PPM: u32 = 10_000;
 /// Maximum number of uncommitted batches to track.
 const MAX_IN_FLIGHT: usize = 16;
 
@@ -266,6 +265,8 @@ fn has_new_facts(old: &AgentReport, new: &AgentReport) -> bool {
         || old.name != new.name
 }
 
+/// Returns whether a delta must carry the new report. Drift is not compared, because it only
+/// summarises the changes of the delays.
 fn is_change(old: &AgentReport, new: &AgentReport) -> bool {
     let a = &old.impedance;
     let b = &new.impedance;
@@ -277,17 +278,11 @@ fn is_change(old: &AgentReport, new: &AgentReport) -> bool {
         (a.processing_p95_us, b.processing_p95_us),
         (u64::from(a.prepare_p95_us), u64::from(b.prepare_p95_us)),
     ];
-    let shares = [
-        old.reliability_ppm.zip(new.reliability_ppm),
-        Some((old.drift_ppm, new.drift_ppm)),
-    ];
+    let reliabilities = old.reliability_ppm.zip(new.reliability_ppm);
     has_new_facts(old, new)
         || delays
             .into_iter()
             .any(|(old, new)| change_ppm(new, old) >= NOISE_PPM && old.abs_diff(new) >= NOISE_US)
         || old.reliability_ppm.is_some() != new.reliability_ppm.is_some()
-        || shares
-            .into_iter()
-            .flatten()
-            .any(|(old, new)| old.abs_diff(new) >= SHARE_NOISE_PPM)
+        || reliabilities.is_some_and(|(old, new)| old.abs_diff(new) >= RELIABILITY_NOISE_PPM)
 }
