@@ -60,10 +60,10 @@ fn account_commands_work_end_to_end() {
     let shell = Shell::of(home.path(), &mesh);
     stake::starts_empty(&shell);
     let open = proposals::open(&shell);
-    payments::batch_is_atomic(&shell, home.path());
     // Wait until all proposals are executed. Otherwise a deposit refund could change a balance
     // during the later checks.
     proposals::wait_executed(&shell, &open);
+    payments::batch_is_atomic(&shell, home.path());
     stake::unbonding_is_delayed(&shell, &mesh);
     keys::rotation_keeps_account(&shell);
     keys::interrupted_rotation_resumes(&shell, &mesh);
