@@ -51,6 +51,7 @@ fn validator_and_observer_freeze_the_mesh_while_their_disk_hangs() {
         assert!(disk.run("mkfs.ext4 -q -d $0 $0.image 4G && mount -o loop $0.image $0"));
         assert!(disk.run("chmod 700 $0 && rmdir $0/lost+found"));
         mesh.restart(number);
+        mesh.wait_caught_up(number, mesh.others(number)[0]);
         mesh.pay(number);
         // Let the nodes join each other's gossip.
         std::thread::sleep(Duration::from_secs(10));
