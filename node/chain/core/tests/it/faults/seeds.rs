@@ -51,10 +51,16 @@ fn hold(first: u64) -> Vec<Outcome> {
         );
     }
     assert!(faults("attacker") > 0);
-    assert!(sum(|outcome| outcome.paid) > 20 * PART && sum(|outcome| outcome.looks) > PART);
-    assert!(
-        sum(|outcome| outcome.terms) > 2 * PART && sum(|outcome| outcome.acknowledged) > 20 * PART
-    );
+
+    for (what, count, per_seed) in [
+        ("payments", sum(|outcome| outcome.paid), 20),
+        ("reads", sum(|outcome| outcome.looks), 1),
+        ("terms with a leader", sum(|outcome| outcome.terms), 2),
+        ("acknowledgements", sum(|outcome| outcome.acknowledged), 20),
+    ] {
+        eprintln!("{count} {what} in {PART} seeds");
+        assert!(count > per_seed * PART, "only {count} {what}");
+    }
     outcomes
 }
 

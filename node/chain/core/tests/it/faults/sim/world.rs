@@ -342,9 +342,23 @@ impl World {
         nodes[self.rng.random_range(0..nodes.len())]
     }
 
+    /// Picks the target of a fault. A third of the faults aim at the leader, because a fault of a
+    /// follower causes no election.
+    fn pick_target(&mut self) -> NodeId {
+        let leader = self.nodes().into_iter().find(|node| {
+            let process = self.common.process(*node);
+            process.is_some_and(|process| process.group.is_leader())
+        });
+
+        match leader {
+            Some(leader) if !self.common.has_left(leader) && self.rng.random_ratio(1, 3) => leader,
+            _ => self.pick(),
+        }
+    }
+
     /// Injects or repairs at most one random fault.
     pub async fn inject_fault(&mut self) {
-        let node = self.pick();
+        let node = self.pick_target();
         match self.rng.random_range(0..1_000) {
             0..25 => self.crash(node).await,
             // A power cut on all hosts.
@@ -353,7 +367,10 @@ impl World {
                     self.crash(node).await;
                 }
             }
-            30..200 => self.restart(node).await,
+            30..200 => {
+                let any_node = self.pick();
+                self.restart(any_node).await;
+            }
             200..230 => self.cut_something(node),
             230..310 => self.common.net.heal(),
             310..330 => self.bad_weather(),
