@@ -9,7 +9,7 @@ use mesh30k_api::agents::{AttachAnswer, AttachedRow, Declaration};
 use mesh30k_ledger::types::Skill;
 use mesh30k_ledger::types::Uftns;
 use mesh30k_membership_core::agent_state::EnergySource;
-use mesh30k_tasks_core::attached::{Caller, Description, InputSchema};
+use mesh30k_tasks_core::attached::{Allowed, Description, InputSchema};
 use mesh30k_tasks_core::models::{MODEL_ID_BYTES_MAX, agent_name_of, is_virtual};
 use mesh30k_types::agent_name::AgentName;
 
@@ -204,8 +204,8 @@ impl Attach {
     fn definition(&self, session: &Session) -> Result<Definition> {
         checks::parse(&self.block, &self.flag)?;
         let caller = |who: &String| {
-            who.parse::<Caller>()
-                .or_else(|_| session.account(who).map(Caller::Account))
+            who.parse::<Allowed>()
+                .or_else(|_| session.account(who).map(Allowed::Account))
         };
         let input_schema = self.input_schema.as_deref().map(read_schema).transpose()?;
         Ok(Definition {

@@ -12,7 +12,7 @@ use mesh30k_ledger::types::Skill;
 use mesh30k_ledger::types::{NetworkKind, Uftns};
 use mesh30k_membership_core::agent_state::EnergySource;
 use mesh30k_models::upstream::{API_KEY_VARIABLE, Found};
-use mesh30k_tasks_core::attached::{AllowList, Caller, Description, InputSchema};
+use mesh30k_tasks_core::attached::{AllowList, Allowed, Description, InputSchema};
 use mesh30k_tasks_core::models::{ModelInfo, agent_name_of};
 use mesh30k_types::agent_name::AgentName;
 use serde::{Deserialize, Serialize};
@@ -69,7 +69,7 @@ pub(super) struct Definition {
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub(super) person: bool,
     /// The default is the owner for an MCP server, and anyone otherwise.
-    pub(super) allow: Option<Vec<Caller>>,
+    pub(super) allow: Option<Vec<Allowed>>,
     /// Output checks, as for `--block` and `--flag`.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub(super) block: Vec<String>,
@@ -401,9 +401,9 @@ impl Definition {
             energy: self.energy,
             allow: AllowList(self.allow.clone().unwrap_or_else(|| {
                 vec![if self.mcp {
-                    Caller::Owner
+                    Allowed::Owner
                 } else {
-                    Caller::Anyone
+                    Allowed::Anyone
                 }]
             })),
             checks: super::checks::parse(&self.block, &self.flag)?,
@@ -487,7 +487,7 @@ mod tests {
         let declared = definition
             .declaration("a".parse().unwrap(), NetworkKind::Private, None)
             .unwrap();
-        assert_eq!(declared.allow.0, [Caller::Owner]);
+        assert_eq!(declared.allow.0, [Allowed::Owner]);
     }
 
     #[test]

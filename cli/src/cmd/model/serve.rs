@@ -10,7 +10,7 @@ use mesh30k_client::ApiClient;
 use mesh30k_ledger::types::{SpanMs, Uftns};
 use mesh30k_models::files::ModelListing;
 use mesh30k_models::serving::{Llama, MODELS_MAX, Scope, Service, Settings, check_confinement};
-use mesh30k_tasks_core::attached::{AllowList, Caller};
+use mesh30k_tasks_core::attached::{AllowList, Allowed};
 use serde_json::json;
 
 use super::settings::{NodeSettings, await_listed, checked_arguments, route, run_trial};
@@ -83,10 +83,10 @@ impl ServeArgs {
         let current = NodeSettings::read(session)?;
         let kind = current.node.status()?.kind;
         let caller = |who: &String| {
-            who.parse::<Caller>()
-                .or_else(|_| session.account(who).map(Caller::Account))
+            who.parse::<Allowed>()
+                .or_else(|_| session.account(who).map(Allowed::Account))
         };
-        let callers: Vec<Caller> = self.allow.iter().map(caller).collect::<Result<_>>()?;
+        let callers: Vec<Allowed> = self.allow.iter().map(caller).collect::<Result<_>>()?;
         let mut service = Service {
             names: Vec::new(),
             listings: BTreeMap::new(),

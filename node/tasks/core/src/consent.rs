@@ -5,7 +5,7 @@ use mesh30k_ledger::features::members::MemberRecord;
 use mesh30k_ledger::types::{AccountId, MemberName};
 use mesh30k_types::failure::Failure;
 
-use crate::attached::{AllowList, Caller};
+use crate::attached::{AllowList, Allowed};
 
 /// The entry that stands for every member of a private mesh.
 const ALL_MEMBERS: &str = "all";
@@ -36,7 +36,7 @@ pub fn check(
     let callers = allow
         .iter()
         .filter_map(resolve)
-        .map(Caller::Account)
+        .map(Allowed::Account)
         .collect();
     if AllowList(callers).allows(owner, requester) {
         return Ok(());

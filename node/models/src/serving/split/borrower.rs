@@ -269,7 +269,7 @@ mod tests {
     use std::path::Path;
 
     use mesh30k_ledger::types::AgentId;
-    use mesh30k_tasks_core::attached::Caller;
+    use mesh30k_tasks_core::attached::Allowed;
     use mesh30k_tasks_core::models::ModelKind;
     use mesh30k_types::failure::FailureCode;
 
@@ -352,8 +352,11 @@ mod tests {
         let admitted = |caller| {
             accounts.map(|account| may_lend(&AllowList(vec![caller]), &accounts[0], &account))
         };
-        assert_eq!(admitted(Caller::Account(accounts[2])), [false, false, true]);
-        assert_eq!(admitted(Caller::Owner), [false; 3]);
-        assert_eq!(admitted(Caller::Anyone), [false, true, true]);
+        assert_eq!(
+            admitted(Allowed::Account(accounts[2])),
+            [false, false, true]
+        );
+        assert_eq!(admitted(Allowed::Owner), [false; 3]);
+        assert_eq!(admitted(Allowed::Anyone), [false, true, true]);
     }
 }

@@ -10,27 +10,27 @@ use serde::{Deserialize, Serialize};
 /// The callers that an agent accepts. The owner of the agent's node is always accepted, even by an
 /// empty list. The default accepts anyone.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-pub struct AllowList(pub Vec<Caller>);
+pub struct AllowList(pub Vec<Allowed>);
 
 /// One entry of an allowlist: `anyone`, `owner` or an account.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(try_from = "String", into = "String")]
 #[schemars(extend("pattern" = "^(anyone|owner|ftns1[02-9ac-hj-np-z]{38})$"))]
-pub enum Caller {
+pub enum Allowed {
     Anyone,
     /// The owner of the agent's node, but not the node's tokens, logins and agents.
     Owner,
     Account(AccountId),
 }
 
-/// The text is not a valid [`Caller`].
+/// The text is not a valid [`Allowed`].
 #[derive(Debug, thiserror::Error)]
 #[error("expected `anyone`, `owner` or an account: {0}")]
-pub struct CallerError(AddressError);
+pub struct AllowedError(AddressError);
 
 impl AllowList {
     pub fn allows_anyone(&self) -> bool {
-        self.0.contains(&Caller::Anyone)
+        self.0.contains(&Allowed::Anyone)
     }
 
     /// Returns whether `caller` may call an agent whose node has the account `owner`.
@@ -42,13 +42,13 @@ impl AllowList {
     /// agent. They are not the owner, so the list must name even the account of the agent's own
     /// node.
     pub fn allows_delegates_of(&self, caller: &AccountId) -> bool {
-        self.allows_anyone() || self.0.contains(&Caller::Account(*caller))
+        self.allows_anyone() || self.0.contains(&Allowed::Account(*caller))
     }
 }
 
 impl Default for AllowList {
     fn default() -> Self {
-        Self(vec![Caller::Anyone])
+        Self(vec![Allowed::Anyone])
     }
 }
 
@@ -56,43 +56,43 @@ impl Default for AllowList {
 impl fmt::Display for AllowList {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         if self.allows_anyone() {
-            return write!(formatter, "{}", Caller::Anyone);
+            return write!(formatter, "{}", Allowed::Anyone);
         }
-        write!(formatter, "{}", Caller::Owner)?;
+        write!(formatter, "{}", Allowed::Owner)?;
         self.0
             .iter()
-            .filter(|caller| **caller != Caller::Owner)
+            .filter(|caller| **caller != Allowed::Owner)
             .try_for_each(|caller| write!(formatter, ", {caller}"))
     }
 }
 
-impl FromStr for Caller {
-    type Err = CallerError;
+impl FromStr for Allowed {
+    type Err = AllowedError;
 
-    fn from_str(text: &str) -> Result<Self, CallerError> {
+    fn from_str(text: &str) -> Result<Self, AllowedError> {
         match text {
             "anyone" => Ok(Self::Anyone),
             "owner" => Ok(Self::Owner),
-            account => account.parse().map(Self::Account).map_err(CallerError),
+            account => account.parse().map(Self::Account).map_err(AllowedError),
         }
     }
 }
 
-impl TryFrom<String> for Caller {
-    type Error = CallerError;
+impl TryFrom<String> for Allowed {
+    type Error = AllowedError;
 
-    fn try_from(text: String) -> Result<Self, CallerError> {
+    fn try_from(text: String) -> Result<Self, AllowedError> {
         text.parse()
     }
 }
 
-impl From<Caller> for String {
-    fn from(caller: Caller) -> Self {
+impl From<Allowed> for String {
+    fn from(caller: Allowed) -> Self {
         caller.to_string()
     }
 }
 
-impl fmt::Display for Caller {
+impl fmt::Display for Allowed {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Anyone => formatter.write_str("anyone"),
@@ -122,17 +122,17 @@ mod tests {
             [true, true, false]
         );
         assert_eq!(accepted(&["owner", "anyone"]), [true; 3]);
-        assert!("everyone".parse::<Caller>().is_err());
+        assert!("everyone".parse::<Allowed>().is_err());
     }
 
     #[test]
     fn delegates_of_the_owner_need_an_entry() {
         let owner = AccountId([1; 20]);
         let entries = [
-            Caller::Owner,
-            Caller::Account(AccountId([2; 20])),
-            Caller::Account(owner),
-            Caller::Anyone,
+            Allowed::Owner,
+            Allowed::Account(AccountId([2; 20])),
+            Allowed::Account(owner),
+            Allowed::Anyone,
         ];
         assert_eq!(
             entries.map(|entry| AllowList(vec![entry]).allows_delegates_of(&owner)),

@@ -28,7 +28,7 @@ mod track_record;
 mod usage;
 mod worker;
 
-pub use allow_list::{AllowList, Caller, CallerError};
+pub use allow_list::{AllowList, Allowed, AllowedError};
 pub use call_chain::{CALL_DEPTH_MAX, CallChain};
 pub use description::{Description, DescriptionError, InputSchema};
 pub use endpoint::{Endpoint, EndpointInfo, Product, Vendor};
