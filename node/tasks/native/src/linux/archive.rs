@@ -67,6 +67,7 @@ pub(super) fn write(
             outputs: launch.outputs,
             touched,
             is_running: false,
+            below: "".as_ref(),
         };
         search.run(&work, &mut |path, change| selection.add(path, change))?;
         let is_below_out = launch.outputs == Outputs::OutDir && !selection.index.files.is_empty();

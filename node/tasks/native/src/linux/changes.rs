@@ -48,15 +48,21 @@ pub(super) struct Search<'a> {
     /// True if a process of the job may be alive. Files can then vanish, and it is not safe to
     /// change their permissions.
     pub(super) is_running: bool,
+    /// The walk visits only this path, what is below it, and the directories that lead to it.
+    pub(super) below: &'a Path,
 }
 
 impl<'a> Search<'a> {
-    pub(super) fn of_running(workspace: &'a Workspace, outputs: Outputs) -> Self {
+    pub(super) fn of_running(workspace: &'a Workspace, outputs: Outputs, below: &'a Path) -> Self {
+        let mut touched = workspace.touched_inputs();
+        touched.retain(|path, _| overlaps(path.as_ref(), below));
+
         Self {
             workspace,
             outputs,
-            touched: workspace.touched_inputs(),
+            touched,
             is_running: true,
+            below,
         }
     }
 
@@ -102,6 +108,10 @@ impl<'a> Search<'a> {
             self.outputs == Outputs::Project || !Path::new(parent).starts_with(OUT_DIR);
         for name in names {
             let joined = Path::new(parent).join(&name);
+            if !overlaps(&joined, self.below) {
+                continue;
+            }
+
             let Some(path) = joined.to_str().filter(|path| check_path(path).is_ok()) else {
                 report(
                     &joined.to_string_lossy(),
@@ -152,7 +162,12 @@ impl<'a> Search<'a> {
     }
 }
 
-/// Answers a query about the files of a running part.
+fn overlaps(path: &Path, other: &Path) -> bool {
+    path.starts_with(other) || other.starts_with(path)
+}
+
+/// Answers a query about the files of a running part. Only the files of the list can be read. An
+/// unchanged input may be a secret of the submitter, and a dashboard login can ask too.
 pub(super) fn answer(
     workspace: &Workspace,
     outputs: Outputs,
@@ -162,20 +177,36 @@ pub(super) fn answer(
     match query {
         FileQuery::List { below } => {
             let mut list = FileListBuilder::default();
-            Search::of_running(workspace, outputs).run(&work, &mut |path, change| {
-                if let Change::File(file) = change
-                    && Path::new(path).starts_with(below)
-                {
-                    list.add(path, file.metadata()?.len());
-                }
-                Ok(())
-            })?;
+            Search::of_running(workspace, outputs, below.as_ref()).run(
+                &work,
+                &mut |path, change| {
+                    if let Change::File(file) = change
+                        && Path::new(path).starts_with(below)
+                    {
+                        list.add(path, file.metadata()?.len());
+                    }
+                    Ok(())
+                },
+            )?;
             Ok(FileAnswer::List(list.build()))
         }
         FileQuery::Read { path, offset } => {
-            let file = work.file(path.as_ref());
-            let file = file
-                .map_err(|error| Failure::declined(format!("cannot read {path:.200}: {error}")))?;
+            let mut found = None;
+            Search::of_running(workspace, outputs, path.as_ref()).run(
+                &work,
+                &mut |name, change| {
+                    if let Change::File(file) = change
+                        && name == path
+                    {
+                        found = Some(file);
+                    }
+                    Ok(())
+                },
+            )?;
+
+            let file = found.ok_or_else(|| {
+                Failure::declined(format!("the job has not written a file {path:.200}"))
+            })?;
             Ok(FileAnswer::Read(FileChunk::read(&file, *offset)?))
         }
     }

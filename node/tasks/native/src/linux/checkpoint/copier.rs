@@ -96,7 +96,7 @@ impl<'a> Copier<'a> {
             .map(|init| observe::writers(init, &workspace.dir.work()))
             .unwrap_or_default();
         let mut draft = Draft::default();
-        let search = Search::of_running(workspace, self.launch.outputs);
+        let search = Search::of_running(workspace, self.launch.outputs, "".as_ref());
         for path in search.touched.keys().filter(|path| !path.is_empty()) {
             if work
                 .entry(path.as_ref())
