@@ -175,7 +175,7 @@ test('a login is not the owner, and cannot raise the spending limit', async () =
   attach(ana, secret, '--allow', 'owner');
   await page.locator('#ask-form option[value=secret]').waitFor({ state: 'attached' });
   await ask('secret', 'What is 3 * 7?');
-  await shows(page, '#ask-said', /does not allow calls from tokens, logins or other agents/);
+  await shows(page, '#ask-said', /does not allow calls from tokens, logins, jobs or other agents/);
   await ask('council', 'What is 3 * 7?');
   await shows(page, '#ask-said', /Votes: \d for 21/);
   assert.doesNotMatch(await page.textContent('#ask-calls'), /secret/);

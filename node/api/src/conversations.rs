@@ -7,8 +7,9 @@
 
 use std::fmt;
 
-use mesh30k_ledger::types::{Hash, NodeId, TimeMs, Uftns};
+use mesh30k_ledger::types::{NodeId, TimeMs, Uftns};
 use mesh30k_tasks_core::attached::Usage;
+use mesh30k_tasks_core::caller::Caller;
 use mesh30k_types::agent_name::AgentName;
 use mesh30k_types::failure::FailureCode;
 use schemars::JsonSchema;
@@ -113,7 +114,7 @@ pub enum Change {
     /// conversation.
     Created {
         name: AgentName,
-        token: Option<Hash>,
+        creator: Caller,
         partners: Vec<Partner>,
     },
     Moved {

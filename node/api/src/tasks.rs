@@ -280,7 +280,7 @@ pub struct AcknowledgeRequest {
 
 /// Request body of `POST /v1/tasks/{id}/retry`, which runs the unfinished parts of a failed or
 /// cancelled task.
-#[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
 pub struct RetryRequest {
     /// A new spending limit for the whole task.

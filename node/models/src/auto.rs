@@ -52,7 +52,7 @@ impl Gateway {
         request: &Request,
     ) -> Result<Vec<ModelRow>, Failure> {
         let mut rows = self.models().list_unless_frozen().await?;
-        if request.is_delegated && selection.names().is_empty() {
+        if !request.caller.has_owner_rights() && selection.names().is_empty() {
             let owner_only = self.models().attached().closed_to_delegates();
             rows.retain(|row| !owner_only.contains(&row.agent));
         }

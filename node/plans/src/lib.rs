@@ -28,5 +28,5 @@ mod simulation;
 
 pub use error::PlanError;
 pub use run::{Run, Runs};
-pub use service::{Plans, Proposer, StoredPlans};
+pub use service::{Plans, StoredPlans};
 pub use services::Services;

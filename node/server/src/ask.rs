@@ -6,16 +6,17 @@
 use aide::generate::GenContext;
 use aide::openapi::Operation;
 use aide::{OperationOutput, UseApi};
+use axum::Extension;
 use axum::extract::State;
 use axum::http::{HeaderMap, StatusCode};
 use axum::response::Response;
 use futures::FutureExt as _;
 use mesh30k_api::ask::{AskEvent, AskRequest};
 use mesh30k_models::{OpenAiError, Request, RequestBody};
+use mesh30k_tasks_core::caller::Caller;
 use mesh30k_tasks_core::models::{Endpoint, ModelAddress, Owners, is_virtual};
 use serde_json::json;
 
-use super::bearer::Caller;
 use super::extract::Body;
 use super::problem::ApiError;
 use super::routes::{Answers, Routes, event_stream};
@@ -31,7 +32,7 @@ pub(super) fn routes() -> Routes {
 
 async fn ask(
     State(state): State<ApiState>,
-    caller: Caller,
+    Extension(caller): Extension<Caller>,
     Body(question): Body<AskRequest>,
 ) -> Result<UseApi<Response, AskStream>, ApiError> {
     let gateway = &state.member()?.gateway;
@@ -50,11 +51,7 @@ async fn ask(
             "mesh30k",
             &json!({ "progress": true, "max_cost_uftns": question.max_cost_uftns }),
         );
-    let is_delegated = !matches!(caller, Caller::Owner);
-    let request = Request {
-        is_delegated,
-        ..Request::new(Endpoint::Chat, body, caller.token())
-    };
+    let request = Request::new(Endpoint::Chat, body, caller);
     let sender = gateway.clone();
     let send = |request| async move { sender.send(request).await }.boxed();
     let response = gateway

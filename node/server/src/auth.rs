@@ -1,13 +1,13 @@
 //! Authorisation: one middleware enforces the table in [`mesh30k_api::permissions`].
 //!
-//! The extractors in `bearer` then tell a handler who is calling.
+//! It identifies the caller once, and hands the result to the handler; see `bearer`.
 
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use axum::body::{Body, Bytes, HttpBody as _, to_bytes};
 use axum::extract::{Request, State};
-use axum::http::{HeaderMap, Method};
+use axum::http::Method;
 use axum::middleware::Next;
 use axum::response::Response;
 use futures::future::BoxFuture;
@@ -17,9 +17,10 @@ use mesh30k_api::tokens::HOW_TO_GET_ACCESS;
 use mesh30k_ledger::types::Hash;
 use mesh30k_runtime::access::ROUTE_CLASSES;
 use mesh30k_runtime::budget::BudgetPermit;
+use mesh30k_tasks_core::caller::Caller;
 use mesh30k_tokens::Tokens;
 
-use super::bearer::{AGENT, OWNER, SPENDER, Scheme, scope_of, token};
+use super::bearer::{AGENT, Credential, Identity, OWNER, SPENDER, Scheme, token};
 use super::connections::Connection;
 use super::hosts::{AllowedHosts, is_remote};
 use super::live::VIEWERS_MAX;
@@ -74,22 +75,16 @@ pub(super) struct Auth {
 }
 
 impl Auth {
-    /// Returns the scope of the request's token, if that is valid.
-    fn scope(&self, headers: &HeaderMap) -> Option<Scope> {
-        let of_agent = || {
-            self.member
-                .get()?
-                .attached
-                .agent_of(token(headers))
-                .map(|_| Scope::Agent)
-        };
-        scope_of(&self.tokens, headers).or_else(of_agent)
+    fn identify(&self, credential: &Credential) -> Option<Identity> {
+        let attached = self.member.get().map(|member| &member.attached);
+        credential.identify(&self.tokens, attached)
     }
 
-    /// Checks that the caller has the route's permission, and returns the scope of its token.
-    fn check(&self, request: &Request) -> Result<Option<Scope>, ApiError> {
+    /// Checks that the caller has the route's permission, and returns who that is.
+    fn check(&self, request: &Request) -> Result<Option<Identity>, ApiError> {
         let permission = permission_of(request);
-        let scope = self.scope(request.headers());
+        let identity = self.identify(&Credential::of(request));
+        let scope = identity.map(|it| it.scope);
         let needs_no_token = match permission {
             Permission::Public => true,
             // Local clients find the owner token here, so the route must also work when a proxy is
@@ -99,13 +94,16 @@ impl Auth {
             _ => false,
         };
         if needs_no_token || scope.is_some_and(|scope| permission.is_granted_to(scope)) {
-            return Ok(scope);
+            return Ok(identity);
         }
         // Agent tokens are not loaded yet. Status 401 would make an attached program exit.
         if permission == Permission::Work && self.member.get().is_none() {
             return Err(ApiError::not_joined());
         }
         let problem = match scope {
+            None if request.extensions().get::<Caller>().is_some() => {
+                return Err(ApiError::unauthorized(REVOKED));
+            }
             None if token(request.headers()).is_empty() => "a token is required",
             None if needs_job_rights(permission)
                 || request.uri().path().starts_with("/v1/tasks") =>
@@ -171,9 +169,9 @@ impl Auth {
             .map(Some)
     }
 
-    /// Waits until the token in `headers` no longer has `scope`.
-    async fn revoked(self: Arc<Self>, headers: HeaderMap, scope: Option<Scope>) {
-        while self.scope(&headers) == scope {
+    /// Waits until `credential` no longer proves `identity`.
+    async fn revoked(self: Arc<Self>, credential: Credential, identity: Option<Identity>) {
+        while self.identify(&credential) == identity {
             tokio::time::sleep(RECHECK_INTERVAL).await;
         }
     }
@@ -181,7 +179,15 @@ impl Auth {
 
 /// Identifies the caller. All callers without a valid token count as one.
 fn holder_of(request: &Request, scope: Option<Scope>) -> Option<Hash> {
-    scope.map(|_| Hash::of(token(request.headers()).as_bytes()))
+    scope.map(|_| Credential::of(request).holder())
+}
+
+/// Tells the handler who is calling.
+fn hand_over(request: &mut Request, identity: Option<Identity>) {
+    if let Some(identity) = identity {
+        request.extensions_mut().insert(identity);
+        request.extensions_mut().insert(identity.caller);
+    }
 }
 
 fn needs_job_rights(permission: Permission) -> bool {
@@ -243,13 +249,18 @@ pub(super) async fn authorize(
     mut request: Request,
     next: Next,
 ) -> Result<Response, ApiError> {
-    let scope = auth.check(&request)?;
+    let identity = auth.check(&request)?;
+    let scope = identity.map(|it| it.scope);
     if scope.is_some()
         && let Some(connection) = request.extensions().get::<Arc<Connection>>()
     {
         connection.protect();
     }
-    let Some(share) = auth.share(&request, scope)? else {
+
+    let share = auth.share(&request, scope)?;
+    let credential = Credential::of(&request);
+    hand_over(&mut request, identity);
+    let Some(share) = share else {
         return auth.run_unshared(request, next).await;
     };
     // All other routes reserve their bytes in the `Body` extractor, or stream them to disk.
@@ -265,10 +276,10 @@ pub(super) async fn authorize(
         share.keep(reserved, held_bytes as usize);
     }
     request.extensions_mut().insert(Arc::clone(&share));
-    let headers = request.headers().clone();
+
     let is_read = request.method() == Method::GET;
     let response = Arc::clone(&share).scope(next.run(request)).await;
-    if is_read && scope.is_some() && auth.scope(&headers) != scope {
+    if is_read && scope.is_some() && auth.identify(&credential) != identity {
         return Err(ApiError::unauthorized(REVOKED));
     }
     if response.body().size_hint().exact().is_some() {
@@ -280,7 +291,7 @@ pub(super) async fn authorize(
     } else {
         response.map(|body| charge_stream(body, Arc::clone(&share)))
     };
-    let revoked = auth.revoked(headers, scope).boxed();
+    let revoked = auth.revoked(credential, identity).boxed();
     Ok(response.map(|body| guard_stream(body, revoked, share)))
 }
 
@@ -289,14 +300,17 @@ pub(super) async fn authorize(
 /// it waits.
 pub(super) async fn authorize_tool(
     State(auth): State<Arc<Auth>>,
-    request: Request,
+    mut request: Request,
     next: Next,
 ) -> Result<Response, ApiError> {
-    let scope = auth.check(&request)?;
+    let identity = auth.check(&request)?;
+    let scope = identity.map(|it| it.scope);
+    let holder = holder_of(&request, scope);
+    hand_over(&mut request, identity);
+
     if scope == Some(Scope::Owner) {
         return Ok(next.run(request).await);
     }
-    let holder = holder_of(&request, scope);
     Ok(auth.shares.gate.scope(holder, next.run(request)).await)
 }
 

@@ -1,14 +1,18 @@
-//! Extractors that identify the caller by its bearer token. `auth` has already checked that the
-//! token may call the route.
+//! Identifies the caller of a request.
+//!
+//! `auth` does that once, and adds the [`Identity`] and its [`Caller`] to the request's extensions.
+//! Handlers take `Extension<Caller>`.
 
 use aide::OperationInput;
 use aide::openapi::Operation;
-use axum::extract::FromRequestParts;
+use axum::extract::{FromRequestParts, Request};
 use axum::http::request::Parts;
 use axum::http::{HeaderMap, header};
-use mesh30k_api::permissions::{AS_LOGIN_HEADER, Permission, Scope};
-use mesh30k_ledger::types::{AgentId, TimeMs};
+use mesh30k_api::permissions::{AS_LOGIN_HEADER, Scope};
+use mesh30k_ledger::types::{AgentId, Hash, TimeMs};
 use mesh30k_runtime::clock;
+use mesh30k_tasks::attached::Attached;
+use mesh30k_tasks_core::caller::{Caller, Payer};
 use mesh30k_tokens::{TokenId, Tokens};
 
 use super::problem::ApiError;
@@ -16,9 +20,6 @@ use super::state::ApiState;
 
 /// Extractor that requires an agent token. It holds the id of the authenticated agent.
 pub(super) struct AgentAuth(pub(super) AgentId);
-
-/// Extractor that requires a spending token. It holds the token's id.
-pub(super) struct SpenderAuth(pub(super) TokenId);
 
 /// Extractor that requires a spending token or an agent token.
 pub(super) struct PayerAuth {
@@ -28,22 +29,106 @@ pub(super) struct PayerAuth {
     pub(super) agent: Option<AgentId>,
 }
 
-/// Extractor that requires the owner token, a login token or a spending token.
-#[derive(Clone, Copy)]
-pub(super) enum Caller {
-    Owner,
-    /// A browser that sees the owner's tasks, but must not reach the owner's files.
-    Login,
-    Spender(TokenId),
+/// What a request offers as proof of who sends it.
+#[derive(Clone)]
+pub(super) enum Credential {
+    Bearer {
+        /// Empty if the request has no token.
+        secret: String,
+        /// See [`AS_LOGIN_HEADER`].
+        is_relayed: bool,
+    },
+    /// The request came through the tunnel of a member or a job, which has set this extension.
+    Tunnel(Caller),
 }
 
-impl Caller {
-    /// Returns the caller's spending token, or `None` if the node's owner pays.
-    pub(super) const fn token(self) -> Option<TokenId> {
-        match self {
-            Self::Owner | Self::Login => None,
-            Self::Spender(token) => Some(token),
+/// A caller whose credential is valid.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) struct Identity {
+    pub(super) caller: Caller,
+    pub(super) scope: Scope,
+    /// Set if the caller is an attached agent.
+    agent: Option<AgentId>,
+}
+
+impl Credential {
+    pub(super) fn of(request: &Request) -> Self {
+        match request.extensions().get::<Caller>() {
+            Some(caller) => Self::Tunnel(*caller),
+            None => Self::Bearer {
+                secret: token(request.headers()).to_owned(),
+                is_relayed: request.headers().contains_key(AS_LOGIN_HEADER),
+            },
         }
+    }
+
+    /// Returns who has this credential now. `attached` is `None` until the node has joined.
+    pub(super) fn identify(
+        &self,
+        tokens: &Tokens,
+        attached: Option<&Attached>,
+    ) -> Option<Identity> {
+        let (secret, is_relayed) = match self {
+            Self::Tunnel(caller) => return Identity::of(tokens, *caller),
+            // The logins are locked while they are saved, and `status` must not wait for the disk.
+            Self::Bearer { secret, .. } if secret.is_empty() => return None,
+            Self::Bearer { secret, is_relayed } => (secret, *is_relayed),
+        };
+
+        if tokens.is_owner(secret) {
+            let caller = if is_relayed {
+                Caller::Login
+            } else {
+                Caller::Owner
+            };
+            return Identity::of(tokens, caller);
+        }
+        if tokens.is_login(secret, TimeMs(clock::wall_ms())) {
+            return Identity::of(tokens, Caller::Login);
+        }
+        if let Some(token) = tokens.spender(secret) {
+            return Identity::of(tokens, Caller::Token(token));
+        }
+
+        let (agent, name) = attached?.named_agent_of(secret)?;
+        Some(Identity {
+            caller: Caller::Token(Tokens::of_agent(name)),
+            scope: Scope::Agent,
+            agent: Some(agent),
+        })
+    }
+
+    /// Returns the key under which requests are limited. All jobs of a person share one.
+    pub(super) fn holder(&self) -> Hash {
+        match self {
+            Self::Bearer { secret, .. } => Hash::of(secret.as_bytes()),
+            Self::Tunnel(caller) => Hash::derive(
+                "mesh30k tunnel requests v1",
+                &[caller.payer().namespace().as_bytes()],
+            ),
+        }
+    }
+}
+
+impl Identity {
+    /// Returns `None` if the token that pays for `caller` is revoked.
+    fn of(tokens: &Tokens, caller: Caller) -> Option<Self> {
+        let has_job_rights = match caller.payer() {
+            Payer::NodeAccount => true,
+            Payer::Token(token) => tokens.row(token)?.jobs.is_some(),
+        };
+
+        let scope = match caller {
+            Caller::Owner => Scope::Owner,
+            Caller::Login => Scope::Login,
+            Caller::Token(_) | Caller::Member(_) if has_job_rights => Scope::Jobs,
+            Caller::Token(_) | Caller::Member(_) | Caller::Job { .. } => Scope::Calls,
+        };
+        Some(Self {
+            caller,
+            scope,
+            agent: None,
+        })
     }
 }
 
@@ -55,40 +140,6 @@ pub(super) fn token(headers: &HeaderMap) -> &str {
     value
         .filter(|(scheme, _)| scheme.eq_ignore_ascii_case("bearer"))
         .map_or("", |(_, token)| token.trim())
-}
-
-/// Returns the scope of the request's token, if that is one of `tokens`. Agent tokens are stored
-/// elsewhere.
-pub(super) fn scope_of(tokens: &Tokens, headers: &HeaderMap) -> Option<Scope> {
-    let secret = token(headers);
-    // The logins are locked while they are saved, and `status` must not wait for the disk.
-    if secret.is_empty() {
-        return None;
-    }
-    if tokens.is_owner(secret) {
-        return Some(if headers.contains_key(AS_LOGIN_HEADER) {
-            Scope::Login
-        } else {
-            Scope::Owner
-        });
-    }
-    if tokens.is_login(secret, TimeMs(clock::wall_ms())) {
-        return Some(Scope::Login);
-    }
-    if tokens.is_of_jobs(secret) {
-        return Some(Scope::Calls);
-    }
-    let row = tokens.row(tokens.spender(secret)?)?;
-    Some(if row.jobs.is_some() {
-        Scope::Jobs
-    } else {
-        Scope::Calls
-    })
-}
-
-/// Returns whether the request's token has [`Permission::Operate`].
-pub(super) fn may_operate(state: &ApiState, headers: &HeaderMap) -> bool {
-    scope_of(state.tokens(), headers).is_some_and(|scope| Permission::Operate.is_granted_to(scope))
 }
 
 /// An OpenAPI security scheme: one kind of token.
@@ -129,65 +180,27 @@ impl Scheme {
 impl FromRequestParts<ApiState> for AgentAuth {
     type Rejection = ApiError;
 
-    async fn from_request_parts(parts: &mut Parts, state: &ApiState) -> Result<Self, ApiError> {
-        let agent = state.member()?.attached.agent_of(token(&parts.headers));
+    async fn from_request_parts(parts: &mut Parts, _: &ApiState) -> Result<Self, ApiError> {
+        let agent = parts.extensions.get::<Identity>().and_then(|it| it.agent);
         agent.map(Self).ok_or_else(|| AGENT.missing())
-    }
-}
-
-impl FromRequestParts<ApiState> for SpenderAuth {
-    type Rejection = ApiError;
-
-    async fn from_request_parts(parts: &mut Parts, state: &ApiState) -> Result<Self, ApiError> {
-        let id = state.tokens().spender(token(&parts.headers));
-        id.map(Self).ok_or_else(|| SPENDER.missing())
     }
 }
 
 impl FromRequestParts<ApiState> for PayerAuth {
     type Rejection = ApiError;
 
-    async fn from_request_parts(parts: &mut Parts, state: &ApiState) -> Result<Self, ApiError> {
-        let secret = token(&parts.headers);
-        if let Some(token) = state.tokens().spender(secret) {
-            return Ok(Self { token, agent: None });
+    async fn from_request_parts(parts: &mut Parts, _: &ApiState) -> Result<Self, ApiError> {
+        match parts.extensions.get::<Identity>().copied() {
+            Some(Identity {
+                caller: Caller::Token(token),
+                agent,
+                ..
+            }) => Ok(Self { token, agent }),
+            _ => Err(SPENDER.missing()),
         }
-        let attached = &state.member()?.attached;
-        let row = attached
-            .agent_of(secret)
-            .and_then(|agent| attached.row(agent))
-            .ok_or_else(|| SPENDER.missing())?;
-        Ok(Self {
-            token: Tokens::of_agent(row.name),
-            agent: Some(row.agent),
-        })
-    }
-}
-
-impl FromRequestParts<ApiState> for Caller {
-    type Rejection = ApiError;
-
-    async fn from_request_parts(parts: &mut Parts, state: &ApiState) -> Result<Self, ApiError> {
-        match scope_of(state.tokens(), &parts.headers) {
-            Some(Scope::Owner) => return Ok(Self::Owner),
-            Some(Scope::Login) => return Ok(Self::Login),
-            _ => {}
-        }
-        state
-            .tokens()
-            .spender(token(&parts.headers))
-            .map(Self::Spender)
-            .ok_or_else(|| {
-                ApiError::unauthorized(format!(
-                    "this route requires `Authorization: Bearer TOKEN` with {}, or with {}",
-                    OWNER.token, SPENDER.token
-                ))
-            })
     }
 }
 
 // The OpenAPI description takes the tokens of a route from the table of permissions.
-impl OperationInput for Caller {}
 impl OperationInput for AgentAuth {}
-impl OperationInput for SpenderAuth {}
 impl OperationInput for PayerAuth {}

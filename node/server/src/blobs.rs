@@ -21,9 +21,9 @@ use mesh30k_api::calls::Content as JsonContent;
 use mesh30k_blobs::{BlobError, BlobInfo, Blobs, ForeignUsage, Lease, PinSettings};
 use mesh30k_ledger::types::Hash;
 use mesh30k_tasks::UploadError;
+use mesh30k_tasks_core::caller::{Caller, Payer};
 use mesh30k_types::blob::BlobRef;
 
-use super::bearer::Caller;
 use super::extract::{Body, Params, Segment};
 use super::ledger::blocking;
 use super::problem::ApiError;
@@ -144,15 +144,12 @@ async fn evict(
 
 async fn upload(
     State(state): State<ApiState>,
-    caller: Caller,
+    Extension(caller): Extension<Caller>,
     Upload(mut body): Upload,
 ) -> Answer<BlobRef> {
     let uploads = state.member()?.tasks.uploads();
     let mut discarded = 0;
-    let result = match caller {
-        Caller::Login => uploads.upload_as_login(&mut body).await,
-        Caller::Owner | Caller::Spender(_) => uploads.upload(caller.token(), &mut body).await,
-    };
+    let result = uploads.upload(caller, &mut body).await;
     while result.is_err()
         && discarded < DISCARDED_BYTES_MAX
         && let Some(Ok(bytes)) = body.next().await
@@ -166,7 +163,7 @@ async fn upload(
 
 async fn upload_batch(
     State(state): State<ApiState>,
-    caller: Caller,
+    Extension(caller): Extension<Caller>,
     Body(batch): Body<BlobBatch, BATCH_BODY_BYTES_MAX>,
 ) -> Answer<BlobRefs> {
     let count = batch.contents.len();
@@ -182,7 +179,7 @@ async fn upload_batch(
         .collect();
     let contents = contents.map_err(|error| ApiError::bad_request(error.to_string()))?;
     let uploads = state.member()?.tasks.uploads();
-    let blobs = uploads.upload_batch(caller.token(), contents).await;
+    let blobs = uploads.upload_batch(caller, contents).await;
     Ok(Json(BlobRefs {
         blobs: blobs.map_err(|error| upload_error(&state, error))?,
     }))
@@ -190,11 +187,11 @@ async fn upload_batch(
 
 async fn prepare(
     State(state): State<ApiState>,
-    caller: Caller,
+    Extension(caller): Extension<Caller>,
     Body(wanted): Body<BlobRefs>,
 ) -> Answer<BlobRefs> {
     let uploads = state.member()?.tasks.uploads();
-    let missing = uploads.prepare(caller.token(), wanted.blobs).await;
+    let missing = uploads.prepare(caller, wanted.blobs).await;
     Ok(Json(BlobRefs {
         blobs: missing.map_err(|error| upload_error(&state, error))?,
     }))
@@ -221,11 +218,11 @@ fn upload_error(state: &ApiState, error: UploadError) -> ApiError {
 
 async fn show(
     State(state): State<ApiState>,
-    caller: Caller,
+    Extension(caller): Extension<Caller>,
     Segment(hash): Segment<String>,
 ) -> Answer<BlobRow> {
     let blobs = blobs(&state)?;
-    let Caller::Spender(token) = caller else {
+    let Payer::Token(token) = caller.payer() else {
         return Ok(Json(row(blocking(move || blobs.find(&hash)).await??)));
     };
     let uploads = state.member()?.tasks.uploads();

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use aide::generate::GenContext;
 use aide::openapi::Operation;
 use aide::{OperationOutput, UseApi};
+use axum::Extension;
 use axum::Json;
 use axum::extract::State;
 use axum::http::StatusCode;
@@ -17,9 +18,9 @@ use mesh30k_api::conversations::{
 use mesh30k_api::work::Accepted;
 use mesh30k_models::OpenAiError;
 use mesh30k_models::conversation::{AgentCaller, Chat, ConversationError};
+use mesh30k_tasks_core::caller::Caller;
 use mesh30k_types::agent_name::AgentName;
 
-use super::bearer::Caller;
 use super::calls::call_pinned;
 use super::extract::{Body, Segment};
 use super::problem::ApiError;
@@ -83,53 +84,56 @@ pub(super) fn chat(state: &ApiState, caller: Caller) -> Result<Chat, ApiError> {
         };
         async move { call_pinned(&state, call).await.map_err(convert) }.boxed()
     });
-    let token = caller.token();
+
     Ok(Chat {
         store: member.conversations.clone(),
         gateway: member.gateway.clone(),
         agents,
-        token,
+        caller,
     })
 }
 
-async fn list(State(state): State<ApiState>, caller: Caller) -> Answer<Vec<ConversationRow>> {
-    let Chat { store, token, .. } = chat(&state, caller)?;
-    Ok(Json(store.list(token).await?))
+async fn list(
+    State(state): State<ApiState>,
+    Extension(caller): Extension<Caller>,
+) -> Answer<Vec<ConversationRow>> {
+    let store = &state.member()?.conversations;
+    Ok(Json(store.list(caller).await?))
 }
 
 async fn show(
     State(state): State<ApiState>,
-    caller: Caller,
+    Extension(caller): Extension<Caller>,
     Segment(name): Name,
 ) -> Answer<ConversationRow> {
-    let Chat { store, token, .. } = chat(&state, caller)?;
-    Ok(Json(store.row(token, name).await?))
+    let store = &state.member()?.conversations;
+    Ok(Json(store.row(caller, name).await?))
 }
 
 async fn transcript(
     State(state): State<ApiState>,
-    caller: Caller,
+    Extension(caller): Extension<Caller>,
     Segment(name): Name,
 ) -> Result<UseApi<Response, Json<Vec<TranscriptEntry>>>, ApiError> {
-    let Chat { store, token, .. } = chat(&state, caller)?;
-    Ok(Json(store.transcript(token, name).await?)
+    let store = &state.member()?.conversations;
+    Ok(Json(store.transcript(caller, name).await?)
         .into_response()
         .into())
 }
 
 async fn delete(
     State(state): State<ApiState>,
-    caller: Caller,
+    Extension(caller): Extension<Caller>,
     Segment(name): Name,
 ) -> Answer<Accepted> {
-    let Chat { store, token, .. } = chat(&state, caller)?;
-    store.delete(token, name).await?;
+    let store = &state.member()?.conversations;
+    store.delete(caller, name).await?;
     Ok(Json(Accepted {}))
 }
 
 async fn set_partners(
     State(state): State<ApiState>,
-    caller: Caller,
+    Extension(caller): Extension<Caller>,
     Segment(name): Name,
     Body(request): Body<PartnersRequest>,
 ) -> Answer<ConversationRow> {
@@ -142,7 +146,7 @@ async fn set_partners(
 
 async fn pin(
     State(state): State<ApiState>,
-    caller: Caller,
+    Extension(caller): Extension<Caller>,
     Segment(name): Name,
     Body(request): Body<FactRequest>,
 ) -> Answer<ConversationRow> {
@@ -151,7 +155,7 @@ async fn pin(
 
 async fn unpin(
     State(state): State<ApiState>,
-    caller: Caller,
+    Extension(caller): Extension<Caller>,
     Segment(name): Name,
     Body(request): Body<FactRequest>,
 ) -> Answer<ConversationRow> {
@@ -162,7 +166,7 @@ async fn unpin(
 
 async fn turn(
     State(state): State<ApiState>,
-    caller: Caller,
+    Extension(caller): Extension<Caller>,
     Segment(name): Name,
     Body(request): Body<TurnRequest>,
 ) -> Result<UseApi<Response, TurnStream>, ApiError> {

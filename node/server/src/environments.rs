@@ -1,12 +1,13 @@
 //! The route that resolves the environment of a native job.
 
+use axum::Extension;
 use axum::Json;
 use axum::extract::State;
 use mesh30k_api::environments::{Environment, EnvironmentRequest};
+use mesh30k_tasks_core::caller::Caller;
 use mesh30k_types::failure::{Failure, FailureCode};
 use mesh30k_types::native::ENVIRONMENT_BYTES_MAX;
 
-use super::bearer::Caller;
 use super::extract::Body;
 use super::problem::ApiError;
 use super::routes::Routes;
@@ -25,14 +26,14 @@ pub(super) fn routes() -> Routes {
 
 async fn resolve(
     State(state): State<ApiState>,
-    caller: Caller,
+    Extension(caller): Extension<Caller>,
     Body(request): Body<EnvironmentRequest, REQUEST_BYTES_MAX>,
 ) -> Result<Json<Environment>, ApiError> {
     let EnvironmentRequest { kind, text, python } = request;
     let resolved = state
         .member()?
         .tasks
-        .resolve_environment(caller.token(), kind, &text, python.as_deref())
+        .resolve_environment(caller, kind, &text, python.as_deref())
         .await;
     resolved.map(Json).map_err(problem)
 }

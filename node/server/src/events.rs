@@ -1,5 +1,6 @@
 //! Event routes: plan, start, cancel and report.
 
+use axum::Extension;
 use axum::Json;
 use axum::extract::State;
 use mesh30k_api::events::{
@@ -14,10 +15,10 @@ use mesh30k_ledger::codec::decode;
 use mesh30k_ledger::key_policy::KeyPolicy;
 use mesh30k_ledger::types::{AgentId, Capabilities};
 use mesh30k_membership::mesh::Events;
+use mesh30k_tasks_core::caller::Caller;
 use schemars::JsonSchema;
 use serde::Deserialize;
 
-use super::bearer::Caller;
 use super::extract::{Body, Params, Segment, Wait, unhex};
 use super::problem::{ApiError, sentence};
 use super::routes::AcceptedResponse;
@@ -62,12 +63,12 @@ pub(super) async fn plan(
 /// Starts a signed event with this node as its orchestrator.
 pub(super) async fn start(
     State(state): State<ApiState>,
-    caller: Caller,
+    Extension(caller): Extension<Caller>,
     Params(params): Params<StartParams>,
     Body(body): Body<HexBody>,
 ) -> Result<AcceptedResponse<EventAccepted>, ApiError> {
     let event = signed_event(&body)?;
-    if !matches!(caller, Caller::Owner) {
+    if !caller.has_owner_rights() {
         check_login_event(&state, &event)?;
     }
     let admission = if params.force {

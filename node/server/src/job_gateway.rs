@@ -1,8 +1,7 @@
 //! Serves the gateway to the jobs of this node's tasks that have `--models`.
 //!
 //! A job's tunnel proves who it is, so its key is ignored. Its requests take the API's usual path,
-//! with a token that never leaves this process. They reach only the gateway, and none of the
-//! submitter's conversations or agents.
+//! as those of a [`Caller::Job`]. They reach only the gateway.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -17,7 +16,7 @@ use mesh30k_models::calls::CallGroup;
 use mesh30k_runtime::{shared_tick, supervise};
 use mesh30k_tasks::Task;
 use mesh30k_tasks::tunnels::GatewayConnection;
-use mesh30k_tokens::TokenId;
+use mesh30k_tasks_core::caller::Caller;
 use tokio_util::sync::CancellationToken;
 
 use super::connections;
@@ -29,17 +28,7 @@ use super::state::ApiState;
 /// checked.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// With an idempotency key, a job could read the answer to one of its submitter's own requests.
-const IGNORED_HEADERS: [&str; 3] = ["idempotency-key", "origin", "x-api-key"];
-
-/// Who pays for a job's request. It is an extension of the request, so no client can set it.
-#[derive(Clone)]
-pub(super) struct JobCaller {
-    /// The submitter's token, or `None` for the node's owner.
-    pub(super) token: Option<TokenId>,
-    /// The budget of the whole task.
-    pub(super) budget: CallGroup,
-    bearer: String,
-}
+const IGNORED_HEADERS: [&str; 4] = ["authorization", "idempotency-key", "origin", "x-api-key"];
 
 /// Answers the requests of jobs with `app`, until `shutdown` is cancelled.
 pub(super) async fn serve(state: ApiState, app: Router, shutdown: CancellationToken) {
@@ -67,15 +56,10 @@ async fn accept(state: &ApiState, app: &Router, shutdown: &CancellationToken) {
         let (_, budget) = budgets
             .entry(id)
             .or_insert_with(|| (task.clone(), CallGroup::resumed(limit, used)));
-        let token = task.token();
-        let caller = JobCaller {
-            token,
-            budget: budget.clone(),
-            bearer: state.tokens().bearer_of_jobs(token),
-        };
+        let job = (task.submitter().job(id), budget.clone());
         let app = Router::new()
             .fallback_service(app.clone())
-            .layer(middleware::from_fn_with_state(caller, admit));
+            .layer(middleware::from_fn_with_state(job, admit));
         let served = connections::serve_stream(stream, app, shutdown.clone());
         supervise::spawn(
             "job-gateway",
@@ -97,8 +81,9 @@ async fn record_cost(task: Task, budget: CallGroup, mut served: impl Future<Outp
     }
 }
 
+/// Gives a request its caller and the budget of the whole task. No client can set an extension.
 async fn admit(
-    State(caller): State<JobCaller>,
+    State((caller, budget)): State<(Caller, CallGroup)>,
     mut request: Request,
     next: Next,
 ) -> Result<Response, ApiError> {
@@ -112,17 +97,15 @@ async fn admit(
             "a job reaches only the paths below {ROOT}/; use $OPENAI_BASE_URL"
         )));
     }
-    let bearer = HeaderValue::try_from(format!("Bearer {}", caller.bearer))
-        .map_err(|_| ApiError::broken())?;
     let headers = request.headers_mut();
     for name in IGNORED_HEADERS {
         headers.remove(name);
     }
-    headers.insert(header::AUTHORIZATION, bearer);
     headers.insert(header::HOST, HeaderValue::from_static("localhost"));
     // This marks the request as remote, so it gets nothing that a local client gets without a
     // token.
     headers.insert(header::VIA, HeaderValue::from_static("1.1 mesh30k"));
     request.extensions_mut().insert(caller);
+    request.extensions_mut().insert(budget);
     Ok(next.run(request).await)
 }

@@ -1,20 +1,20 @@
 //! The routes of the OpenAI-compatible gateway, which `mesh30k_models` implements.
 
+use axum::Extension;
 use axum::Json;
-use axum::extract::{FromRequestParts, Request as HttpRequest, State};
-use axum::http::request::Parts;
+use axum::extract::{Request as HttpRequest, State};
 use axum::http::{HeaderMap, HeaderValue, Method, StatusCode, header};
 use axum::middleware::Next;
 use axum::response::{IntoResponse as _, Response};
 use futures::FutureExt as _;
 use mesh30k_api::problem::Problem;
+use mesh30k_models::calls::CallGroup;
 use mesh30k_models::{Dropped, OpenAiError, Request, RequestBody};
+use mesh30k_tasks_core::caller::Caller;
 use mesh30k_tasks_core::models::{Endpoint, REQUEST_BYTES_MAX, Vendor};
 
-use super::bearer::Caller;
 use super::conversations::chat;
 use super::extract::{Body, RawBody, Segment};
-use super::job_gateway::JobCaller;
 use super::problem::{ApiError, PROBLEM_JSON};
 use super::routes::Routes;
 use super::shares::Share;
@@ -29,25 +29,6 @@ const PROBLEM_BYTES_MAX: usize = 64 << 10;
 /// The options that reach the conversations and the agents of a job's submitter.
 const OPTIONS_DENIED_TO_JOBS: [&str; 2] = ["checks", "conversation"];
 
-/// Who has sent a request to the gateway.
-enum Sender {
-    Client(Caller),
-    Job(JobCaller),
-}
-
-impl FromRequestParts<ApiState> for Sender {
-    type Rejection = ApiError;
-
-    async fn from_request_parts(parts: &mut Parts, state: &ApiState) -> Result<Self, ApiError> {
-        match parts.extensions.remove() {
-            Some(job) => Ok(Self::Job(job)),
-            None => Caller::from_request_parts(parts, state)
-                .await
-                .map(Self::Client),
-        }
-    }
-}
-
 pub(super) fn routes() -> Routes {
     let models = Routes::new()
         .undescribed_get("/openai/v1/models", list)
@@ -61,13 +42,14 @@ pub(super) fn routes() -> Routes {
         .fold(models, |routes, (endpoint, path)| {
             let path = format!("{ROOT}{path}");
             if endpoint.info().is_form {
-                let handler = move |state, sender, headers, form| {
-                    respond_to_form(endpoint, state, sender, headers, form)
+                let handler = move |state, caller, job_budget, headers, form| {
+                    respond_to_form(endpoint, state, caller, job_budget, headers, form)
                 };
                 return routes.undescribed_post(&path, handler);
             }
-            let handler =
-                move |state, sender, headers, body| respond(endpoint, state, sender, headers, body);
+            let handler = move |state, caller, job_budget, headers, body| {
+                respond(endpoint, state, caller, job_budget, headers, body)
+            };
             routes.undescribed_post(&path, handler)
         })
 }
@@ -75,7 +57,8 @@ pub(super) fn routes() -> Routes {
 async fn respond_to_form(
     endpoint: Endpoint,
     state: State<ApiState>,
-    sender: Sender,
+    caller: Extension<Caller>,
+    job_budget: Option<Extension<CallGroup>>,
     headers: HeaderMap,
     form: RawBody<FORM_BYTES_MAX>,
 ) -> Result<Response, ApiError> {
@@ -89,35 +72,29 @@ async fn respond_to_form(
     };
     form.charge_json(&body.to_bytes())?;
     drop(form);
-    respond(endpoint, state, sender, headers, Body(body)).await
+    respond(endpoint, state, caller, job_budget, headers, Body(body)).await
 }
 
 async fn respond(
     endpoint: Endpoint,
     State(state): State<ApiState>,
-    sender: Sender,
+    Extension(caller): Extension<Caller>,
+    job_budget: Option<Extension<CallGroup>>,
     headers: HeaderMap,
     Body(mut body): Body<RequestBody, REQUEST_BYTES_MAX>,
 ) -> Result<Response, ApiError> {
-    let (caller, group) = match sender {
-        Sender::Client(caller) => (caller, None),
-        Sender::Job(job) => (
-            job.token.map_or(Caller::Owner, Caller::Spender),
-            Some(job.budget.sharing_budget()),
-        ),
-    };
     let chat = chat(&state, caller)?;
     let dropped = Dropped::take_from(&mut body);
     charge_copy(&body)?;
-    let is_from_job = group.is_some();
+
     let request = Request {
-        group,
-        ..Request::new(endpoint, body, chat.token)
+        group: job_budget.map(|budget| budget.sharing_budget()),
+        ..Request::new(endpoint, body, caller)
     };
     let is_set = |name: &&str| !matches!(request.option::<serde_json::Value>(name), Ok(None));
     if let Some(name) = OPTIONS_DENIED_TO_JOBS
         .into_iter()
-        .filter(|_| is_from_job)
+        .filter(|_| !caller.may_use_conversations_and_checks())
         .find(is_set)
     {
         return Err(ApiError::forbidden(format!(

@@ -1,15 +1,16 @@
 //! Plan routes, as described in [`mesh30k_plans_core::api`].
 
+use axum::Extension;
 use axum::Json;
 use axum::extract::State;
-use mesh30k_plans::{PlanError, Proposer};
+use mesh30k_plans::PlanError;
 use mesh30k_plans_core::api::{
     ApproveRequest, CheckAnswer, PlanDetail, PlanRequest, PlanRow, StartAnswer, StartRequest,
 };
 use mesh30k_plans_core::catalog::Catalog;
 use mesh30k_tasks::gate;
+use mesh30k_tasks_core::caller::Caller;
 
-use super::bearer::Caller;
 use super::extract::{Body, Segment};
 use super::problem::ApiError;
 use super::routes::Routes;
@@ -49,42 +50,27 @@ pub(super) fn routes() -> Routes {
         )
 }
 
-async fn catalog(State(state): State<ApiState>, caller: Caller) -> Answer<Catalog> {
-    Ok(Json(
-        state
-            .member()?
-            .plans
-            .catalog(matches!(caller, Caller::Owner))
-            .await?,
-    ))
+async fn catalog(
+    State(state): State<ApiState>,
+    Extension(caller): Extension<Caller>,
+) -> Answer<Catalog> {
+    Ok(Json(state.member()?.plans.catalog(caller).await?))
 }
 
 async fn check(
     State(state): State<ApiState>,
-    caller: Caller,
+    Extension(caller): Extension<Caller>,
     Body(request): Body<PlanRequest>,
 ) -> Answer<CheckAnswer> {
-    Ok(Json(
-        state
-            .member()?
-            .plans
-            .check(request, proposer(&state, caller)?)
-            .await?,
-    ))
+    Ok(Json(state.member()?.plans.check(request, caller).await?))
 }
 
 async fn submit(
     State(state): State<ApiState>,
-    caller: Caller,
+    Extension(caller): Extension<Caller>,
     Body(request): Body<PlanRequest>,
 ) -> Answer<PlanDetail> {
-    Ok(Json(
-        state
-            .member()?
-            .plans
-            .submit(request, proposer(&state, caller)?)
-            .await?,
-    ))
+    Ok(Json(state.member()?.plans.submit(request, caller).await?))
 }
 
 async fn list(State(state): State<ApiState>) -> Answer<Vec<PlanRow>> {
@@ -97,16 +83,12 @@ async fn show(State(state): State<ApiState>, Segment(id): Segment<String>) -> An
 
 async fn approve(
     State(state): State<ApiState>,
-    caller: Caller,
+    Extension(caller): Extension<Caller>,
     Segment(id): Segment<String>,
     Body(request): Body<ApproveRequest>,
 ) -> Answer<PlanRow> {
     Ok(Json(
-        state
-            .member()?
-            .plans
-            .approve(id, request, matches!(caller, Caller::Owner))
-            .await?,
+        state.member()?.plans.approve(id, request, caller).await?,
     ))
 }
 
@@ -118,39 +100,13 @@ async fn revoke(State(state): State<ApiState>, Segment(id): Segment<String>) -> 
 /// Holds one of the owner's slots and the lock on approvals, so it must not wait at the gate.
 async fn run(
     State(state): State<ApiState>,
-    caller: Caller,
+    Extension(caller): Extension<Caller>,
     Segment(id): Segment<String>,
     Body(request): Body<StartRequest>,
 ) -> Answer<StartAnswer> {
     Ok(Json(
-        gate::exempt(
-            state
-                .member()?
-                .plans
-                .start(id, request, matches!(caller, Caller::Owner)),
-        )
-        .await?,
+        gate::exempt(state.member()?.plans.start(id, request, caller)).await?,
     ))
-}
-
-fn proposer(state: &ApiState, caller: Caller) -> Result<Option<Proposer>, ApiError> {
-    let token = match caller {
-        Caller::Owner => return Ok(None),
-        Caller::Login => {
-            return Err(ApiError::unauthorized(
-                "a dashboard login cannot write plans; use the CLI",
-            ));
-        }
-        Caller::Spender(token) => token,
-    };
-    let row = state
-        .tokens()
-        .row(token)
-        .ok_or_else(|| ApiError::unauthorized("the token has been revoked"))?;
-    Ok(Some(Proposer {
-        token,
-        name: row.name.to_string(),
-    }))
 }
 
 impl From<PlanError> for ApiError {

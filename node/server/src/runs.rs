@@ -4,17 +4,18 @@
 use aide::OperationOutput;
 use aide::generate::GenContext;
 use aide::openapi::{self, MediaType, Operation};
+use axum::Extension;
 use axum::Json;
 use axum::extract::State;
 use axum::response::{IntoResponse, Response};
 use mesh30k_plans::Run;
 use mesh30k_plans_core::api::{AnswerRequest, AuditEntry, ResumeRequest, RunDetail, RunRow};
 use mesh30k_tasks::gate;
+use mesh30k_tasks_core::caller::Caller;
 use schemars::JsonSchema;
 use serde::Deserialize;
 use tokio::time::timeout;
 
-use super::bearer::Caller;
 use super::extract::{Body, Params, Segment, Wait};
 use super::problem::ApiError;
 use super::routes::{Answers, Routes};
@@ -130,20 +131,14 @@ async fn pause(State(state): State<ApiState>, Segment(id): Segment<String>) -> A
 
 async fn resume(
     State(state): State<ApiState>,
-    caller: Caller,
+    Extension(caller): Extension<Caller>,
     Segment(id): Segment<String>,
     Body(request): Body<ResumeRequest>,
 ) -> Answer<RunRow> {
     let run = find(&state, &id)?;
     // This holds the lock on approvals, so it must not wait at the gate.
     Ok(Json(
-        gate::exempt(
-            state
-                .member()?
-                .plans
-                .resume(&run, request, matches!(caller, Caller::Owner)),
-        )
-        .await?,
+        gate::exempt(state.member()?.plans.resume(&run, request, caller)).await?,
     ))
 }
 

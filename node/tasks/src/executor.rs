@@ -460,7 +460,8 @@ impl Executor {
                 Work::Job(job) => {
                     // A token's job holds its listings while it is queued. With a reservation, the
                     // cores bound them.
-                    let is_limited = options.origin.is_foreign() || options.chain.is_delegated;
+                    let is_limited =
+                        options.origin.is_foreign() || !options.chain.caller.has_owner_rights();
                     let _permit = if is_limited && options.origin.reservation.is_none() {
                         inputs
                             .count_listings(&self.listings.queued, &job.mounts)

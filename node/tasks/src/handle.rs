@@ -20,11 +20,11 @@ use mesh30k_runtime::private_file::FileError;
 use mesh30k_runtime::request::Request as _;
 use mesh30k_runtime::supervise::{spawn, spawn_restarted};
 use mesh30k_runtime::{access, lanes};
+use mesh30k_tasks_core::caller::Caller;
 use mesh30k_tasks_core::person::Person;
 use mesh30k_tasks_core::run::{Commands, StartTimes, Watch};
 use mesh30k_tasks_core::spec::AgentQuery;
 use mesh30k_tasks_core::status::{PartResult, TaskStatus};
-use mesh30k_tokens::TokenId;
 use mesh30k_types::blob::BlobRef;
 use mesh30k_types::failure::Failure;
 use mesh30k_types::native::{Environment, EnvironmentKind};
@@ -208,19 +208,19 @@ impl TaskHandle {
     }
 
     /// Resolves the `text` of an environment file for a native task. `python` is a version such as
-    /// `3.12`. The lock file counts as an upload of `token`.
+    /// `3.12`. The lock file counts as an upload of `caller`.
     ///
     /// # Errors
     /// Fails as [`mesh30k_native::Environments::resolve`] does, or if the lock file cannot be
     /// stored.
     pub async fn resolve_environment(
         &self,
-        token: Option<TokenId>,
+        caller: Caller,
         kind: EnvironmentKind,
         text: &str,
         python: Option<&str>,
     ) -> Result<Environment, Failure> {
-        if token.is_some() {
+        if !caller.has_owner_rights() {
             self.executor.check_confinement().await?;
             self.services.environments.check_servers(kind, text)?;
         }
@@ -231,7 +231,7 @@ impl TaskHandle {
             .await?;
         // An upload is protected from eviction while the client prepares its task.
         let content = futures::stream::iter([Ok::<_, Infallible>(resolved.lock.into())]);
-        let lock = self.uploads().upload(token, content).await?;
+        let lock = self.uploads().upload(caller, content).await?;
         Ok(Environment {
             kind,
             platform: resolved.platform,
@@ -264,8 +264,8 @@ impl TaskHandle {
         &self.calls
     }
 
-    /// Returns the tasks and model calls of the spending token `viewer`, or all of them for `None`.
-    pub fn history(&self, viewer: Option<TokenId>) -> History {
+    /// Returns the tasks and model calls that `viewer` may see.
+    pub fn history(&self, viewer: Caller) -> History {
         History {
             tasks: Arc::clone(&self.tasks),
             calls: self.calls.clone(),
@@ -283,7 +283,7 @@ impl TaskHandle {
     /// # Errors
     /// Fails unless exactly one task matches.
     pub fn find(&self, prefix: &str) -> Result<Task, TaskError> {
-        self.history(None).task(prefix)
+        self.history(Caller::Owner).task(prefix)
     }
 
     /// Returns the parts that this node has most recently delivered as a host, newest first.

@@ -1,4 +1,5 @@
-//! The I/O loop of the [`Payer`]. It submits every escrow transaction of tasks and model calls.
+//! The I/O loop of the [`EscrowPayer`]. It submits every escrow transaction of tasks and model
+//! calls.
 
 use std::time::Duration;
 
@@ -11,7 +12,7 @@ use mesh30k_ledger::rejection::Rejection;
 use mesh30k_ledger::state::StateError;
 use mesh30k_ledger::types::{EscrowId, TimeMs, TxId, Uftns};
 use mesh30k_tasks_core::order::Slot;
-use mesh30k_tasks_core::payer::{Action, Answer, LedgerView, Payer};
+use mesh30k_tasks_core::payer::{Action, Answer, EscrowPayer, LedgerView};
 use mesh30k_tasks_core::record::Event;
 use mesh30k_types::failure::{Failure, FailureCode};
 use tokio::time::sleep;
@@ -40,7 +41,7 @@ pub trait Owner: Sync {
 
 /// Runs a payer to its end, and returns the value of [`Action::Finish`].
 pub async fn drive(
-    mut payer: Payer,
+    mut payer: EscrowPayer,
     services: &Services,
     owner: &dyn Owner,
 ) -> Result<TxId, Failure> {
@@ -64,7 +65,12 @@ pub async fn drive(
     }
 }
 
-async fn submit(payer: &mut Payer, operation: Operation, ledger: &LedgerHandle, owner: &dyn Owner) {
+async fn submit(
+    payer: &mut EscrowPayer,
+    operation: Operation,
+    ledger: &LedgerHandle,
+    owner: &dyn Owner,
+) {
     let mut stored = Ok(());
     let store = |tx| {
         stored = payer

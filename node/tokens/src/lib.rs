@@ -4,7 +4,7 @@
 //! the node's account, up to a limit. An attached agent that may spend has the same kind of limit
 //! under its name, without a secret. A spending token with job rights stands for a person, who may
 //! also upload files and submit tasks. The token of another member ([`AgentName::of_member`]) has
-//! no secret that leaves the node: the mesh authenticates it.
+//! no secret: the mesh authenticates it.
 //!
 //! What a token has spent changes with every paid call, and is in the node's store. The tokens
 //! themselves are credentials, and are in a file with a spare copy, so that damage to the store
@@ -24,6 +24,7 @@ use mesh30k_ledger::types::{Hash, NodeId, TimeMs, Uftns};
 use mesh30k_platform::process::own_uid;
 use mesh30k_runtime::private_file::{self, FileError};
 use mesh30k_store::{Batch, Store, StoreError, Table};
+use mesh30k_tasks_core::caller::Caller;
 use mesh30k_types::agent_name::AgentName;
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
@@ -32,7 +33,6 @@ use serde::{Deserialize, Serialize};
 /// user id.
 const PREFIX: &str = "m30k_";
 const SECRET_BYTES: usize = 24;
-const JOBS_SEPARATOR: &str = "/jobs/";
 const FILE: &str = "tokens.json";
 /// Maximum number of spending tokens.
 const TOKENS_MAX: usize = 256;
@@ -142,9 +142,6 @@ pub struct Tokens {
     folder: PathBuf,
     store: Store,
     owner: TokenId,
-    /// The secret part of [`Self::bearer_of_member`] and [`Self::bearer_of_jobs`]. It exists only
-    /// in this process.
-    member_secret: Arc<str>,
     spenders: Arc<Mutex<Spenders>>,
     /// Serialises the changes of `spenders`. Every request reads those, so their own lock is not
     /// held during a write.
@@ -229,12 +226,11 @@ impl Tokens {
         let spenders = Arc::new(Mutex::new(load_spenders(folder, &store)?));
         let logins = Arc::new(Mutex::new(private_file::load(&folder.join(LOGINS_FILE))?));
         let folder = folder.canonicalize().unwrap_or_else(|_| folder.to_owned());
-        let member_secret = fresh()?.into();
+
         Ok(Self {
             folder,
             store,
             owner: id_of(&owner.token),
-            member_secret,
             spenders,
             changing: Arc::default(),
             logins,
@@ -290,37 +286,15 @@ impl Tokens {
 
     /// Returns the id of `token` if it is a spending token.
     pub fn spender(&self, token: &str) -> Option<TokenId> {
-        let id = match token.split_once('/') {
-            Some((secret, member)) if id_of(secret) == id_of(&self.member_secret) => {
-                id_of_member(NodeId(member.parse().ok()?))
-            }
-            _ => id_of(token),
-        };
+        let id = id_of(token);
         self.spenders.lock().contains_key(&id).then_some(id)
     }
 
-    /// Returns the bearer token that the node adds to the requests of an authenticated member, if
-    /// the owner has added a token for it.
-    pub fn bearer_of_member(&self, member: NodeId) -> Option<String> {
-        self.job_rights(id_of_member(member))
-            .map(|_| format!("{}/{}", self.member_secret, member.0))
-    }
-
-    /// Returns the bearer token that the node adds to the model calls of a person's jobs. `None`
-    /// stands for the owner.
-    pub fn bearer_of_jobs(&self, submitter: Option<TokenId>) -> String {
-        format!(
-            "{}{JOBS_SEPARATOR}{}",
-            self.member_secret,
-            submitter.unwrap_or(Hash::ZERO)
-        )
-    }
-
-    /// Returns whether `token` is from [`Self::bearer_of_jobs`].
-    pub fn is_of_jobs(&self, token: &str) -> bool {
-        token
-            .split_once(JOBS_SEPARATOR)
-            .is_some_and(|(secret, _)| id_of(secret) == id_of(&self.member_secret))
+    /// Returns the caller for the requests of an authenticated member, if the owner has added a
+    /// token for it.
+    pub fn member(&self, member: NodeId) -> Option<Caller> {
+        let id = id_of_member(member);
+        self.job_rights(id).map(|_| Caller::Member(id))
     }
 
     /// Returns a spending token's name, limit and amount spent.

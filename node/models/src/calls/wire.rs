@@ -8,6 +8,7 @@ use mesh30k_ledger::types::{AgentId, Hash, Height, Purpose, TxId, Uftns};
 use mesh30k_runtime::request::DISK_TIME;
 use mesh30k_runtime::{lanes, requests};
 use mesh30k_tasks_core::attached::Usage;
+use mesh30k_tasks_core::caller::CallerKind;
 use mesh30k_tasks_core::models::{Endpoint, Head, Load, ModelInfo};
 use mesh30k_types::agent_name::AgentName;
 use mesh30k_types::failure::Failure;
@@ -58,9 +59,9 @@ pub(super) struct Open {
     /// The host checks the name, because agent ids are reused.
     pub(super) name: AgentName,
     pub(super) endpoint: Endpoint,
-    /// True if a token or a login made the call, and not the owner of the requester's node.
-    pub(super) is_delegated: bool,
-    /// The name of that token. Each one has its own fair share of the slots.
+    /// Who made the call on the requester's node.
+    pub(super) caller: CallerKind,
+    /// The name of the token that pays. Each one has its own fair share of the slots.
     pub(super) token: Option<AgentName>,
     /// It sets the call's priority, if it counts for the requester's account.
     pub(super) purpose: Purpose,

@@ -78,7 +78,7 @@ impl MemberTurn<'_> {
             name,
             host,
             input,
-            token: self.chat.token,
+            caller: self.chat.caller,
         })
         .await?;
         let kept = reply.output.floor_char_boundary(ANSWER_BYTES_MAX);
@@ -330,7 +330,7 @@ impl MemberTurn<'_> {
         let body = body.with("model", &self.member(state)?.partner.to_string());
         Ok(Request {
             conversation: Some(self.key(state)),
-            ..Request::new(Endpoint::Chat, body, self.chat.token)
+            ..Request::new(Endpoint::Chat, body, self.chat.caller)
         })
     }
 
@@ -338,10 +338,7 @@ impl MemberTurn<'_> {
     fn key(&self, state: &Conversation) -> Hash {
         let text = format!(
             "{:?} {} {} {}",
-            state.token.map(|token| token.0),
-            state.name,
-            state.created.0,
-            self.index
+            state.creator, state.name, state.created.0, self.index
         );
         Hash::of(text.as_bytes())
     }

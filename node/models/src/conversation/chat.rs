@@ -6,8 +6,8 @@ use futures::future::BoxFuture;
 use mesh30k_api::calls::AgentAddress;
 use mesh30k_api::conversations::{Change, ConversationRow, Partner};
 use mesh30k_ledger::types::{Hash, NodeId, Uftns};
+use mesh30k_tasks_core::caller::Caller;
 use mesh30k_tasks_core::models::{ModelAddress, is_virtual};
-use mesh30k_tokens::TokenId;
 use mesh30k_types::agent_name::AgentName;
 
 use super::budget::Budget;
@@ -36,7 +36,7 @@ pub struct AgentCall {
     /// The only node that may answer. `None` in the first turn.
     pub host: Option<NodeId>,
     pub input: String,
-    pub token: Option<TokenId>,
+    pub caller: Caller,
 }
 
 /// The answer to an [`AgentCall`].
@@ -52,8 +52,7 @@ pub struct Chat {
     pub store: ConversationStore,
     pub gateway: Gateway,
     pub agents: AgentCaller,
-    /// The caller's spending token, which also pays. `None` for the node's owner.
-    pub token: Option<TokenId>,
+    pub caller: Caller,
 }
 
 impl Chat {
@@ -77,7 +76,7 @@ impl Chat {
         }
         let locked = self
             .store
-            .lock(self.token, name, Some(partners.clone()))
+            .lock(self.caller, name, Some(partners.clone()))
             .await?;
         let changes = Vec::from_iter(locked.state().move_change(partners));
         self.change(&locked, changes).await
@@ -92,7 +91,7 @@ impl Chat {
         name: AgentName,
         fact: &str,
     ) -> Result<ConversationRow, ConversationError> {
-        let locked = self.store.lock(self.token, name, None).await?;
+        let locked = self.store.lock(self.caller, name, None).await?;
         let fact = fact.trim().to_owned();
         let state = locked.state();
         let problem = if state.facts.contains(&fact) {
@@ -123,7 +122,7 @@ impl Chat {
         name: AgentName,
         fact: &str,
     ) -> Result<ConversationRow, ConversationError> {
-        let locked = self.store.lock(self.token, name, None).await?;
+        let locked = self.store.lock(self.caller, name, None).await?;
         let fact = fact.trim().to_owned();
         if !locked.state().facts.contains(&fact) {
             let advice = format!("list the facts with `mesh30k chat show {name}`");

@@ -6,6 +6,7 @@
 use std::sync::Arc;
 
 use mesh30k_runtime::budget::{BudgetPermit, Exhausted, KeyedBudget};
+use mesh30k_tasks_core::caller::Payer;
 use mesh30k_tokens::TokenId;
 
 use super::error::ConversationError;
@@ -29,13 +30,15 @@ impl Default for OpenAnswers {
 }
 
 impl OpenAnswers {
-    /// Counts a turn with this many `members`. The owner, whose token is `None`, needs no permit.
+    /// Counts a turn with this many `members`. The owner needs no permit.
     pub(super) fn admit(
         &self,
-        token: Option<TokenId>,
+        payer: Payer,
         members: usize,
     ) -> Result<Option<Arc<BudgetPermit>>, ConversationError> {
-        let Some(token) = token else { return Ok(None) };
+        let Payer::Token(token) = payer else {
+            return Ok(None);
+        };
         let (holder, limit, available) = match self.0.of(token).try_acquire(members) {
             Ok(permit) => return Ok(Some(Arc::new(permit))),
             Err(Exhausted::Key { available }) => ("this token", TOKEN_ANSWERS_MAX, available),
@@ -62,12 +65,12 @@ mod tests {
         let answers = OpenAnswers::default();
         let fill = |token: u8| {
             (0..64)
-                .filter_map(|_| answers.admit(Some(Hash([token; 32])), 8).ok())
+                .filter_map(|_| answers.admit(Payer::Token(Hash([token; 32])), 8).ok())
                 .collect::<Vec<_>>()
         };
         let turns: Vec<_> = (0..4).map(fill).collect();
         assert_eq!(turns.iter().map(Vec::len).collect::<Vec<_>>(), [8, 8, 8, 0]);
-        assert!(answers.admit(None, 8).is_ok());
+        assert!(answers.admit(Payer::NodeAccount, 8).is_ok());
         drop(turns);
         assert_eq!(answers.0.used(), 0);
     }

@@ -6,6 +6,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use mesh30k_tasks_core::caller::Payer;
 use mesh30k_tokens::TokenId;
 use mesh30k_types::agent_name::AgentName;
 use parking_lot::Mutex;
@@ -18,8 +19,7 @@ const SHARED_BYTES_MAX: u64 = 256 << 20;
 
 type Sizes = BTreeMap<(TokenId, AgentName), u64>;
 
-/// The sizes of the tokens' transcripts. The owner, whose token is `None`, has no quota. Clones
-/// share the same state.
+/// The sizes of the tokens' transcripts. The owner has no quota. Clones share the same state.
 #[derive(Clone, Default)]
 pub(super) struct Quota(Arc<Mutex<Sizes>>);
 
@@ -31,11 +31,13 @@ impl Quota {
     /// quota.
     pub(super) fn reserve(
         &self,
-        token: Option<TokenId>,
+        payer: Payer,
         name: AgentName,
         added_bytes: u64,
     ) -> Result<(), ConversationError> {
-        let Some(token) = token else { return Ok(()) };
+        let Payer::Token(token) = payer else {
+            return Ok(());
+        };
         let mut sizes = self.0.lock();
         let token_bytes: u64 = sizes
             .iter()
@@ -61,15 +63,15 @@ impl Quota {
     }
 
     /// Records the size of a transcript, which replaces its reservation.
-    pub(super) fn set(&self, token: Option<TokenId>, name: AgentName, bytes: u64) {
-        if let Some(token) = token {
+    pub(super) fn set(&self, payer: Payer, name: AgentName, bytes: u64) {
+        if let Payer::Token(token) = payer {
             self.0.lock().insert((token, name), bytes);
         }
     }
 
     /// Forgets a deleted transcript.
-    pub(super) fn remove(&self, token: Option<TokenId>, name: AgentName) {
-        if let Some(token) = token {
+    pub(super) fn remove(&self, payer: Payer, name: AgentName) {
+        if let Payer::Token(token) = payer {
             self.0.lock().remove(&(token, name));
         }
     }
@@ -87,11 +89,15 @@ mod tests {
         let name: AgentName = "a".parse().unwrap();
         for number in 1..=SHARED_BYTES_MAX / TOKEN_BYTES_MAX {
             quota
-                .reserve(Some(Hash([number as u8; 32])), name, TOKEN_BYTES_MAX)
+                .reserve(
+                    Payer::Token(Hash([number as u8; 32])),
+                    name,
+                    TOKEN_BYTES_MAX,
+                )
                 .unwrap();
         }
-        assert!(quota.reserve(Some(Hash::ZERO), name, 1).is_err());
-        quota.reserve(Some(Hash::ZERO), name, 0).unwrap();
-        quota.reserve(None, name, 1).unwrap();
+        assert!(quota.reserve(Payer::Token(Hash::ZERO), name, 1).is_err());
+        quota.reserve(Payer::Token(Hash::ZERO), name, 0).unwrap();
+        quota.reserve(Payer::NodeAccount, name, 1).unwrap();
     }
 }

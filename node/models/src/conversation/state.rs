@@ -5,6 +5,7 @@ use mesh30k_api::conversations::{
     TranscriptEntry,
 };
 use mesh30k_ledger::types::{Hash, TimeMs, Uftns};
+use mesh30k_tasks_core::caller::Caller;
 use mesh30k_types::agent_name::AgentName;
 use serde_json::Value;
 
@@ -18,7 +19,7 @@ use super::prompt::Prompt;
 #[derive(Clone, Debug)]
 pub(super) struct Conversation {
     pub(super) name: AgentName,
-    pub(super) token: Option<Hash>,
+    pub(super) creator: Caller,
     pub(super) created: TimeMs,
     pub(super) members: Vec<Member>,
     pub(super) facts: Vec<String>,
@@ -46,19 +47,19 @@ impl Conversation {
     pub(super) fn new(TranscriptEntry { at, change }: &TranscriptEntry) -> Option<Self> {
         let Change::Created {
             name,
-            token,
+            creator,
             partners,
         } = change
         else {
             return None;
         };
         let name = *name;
-        let token = *token;
+        let creator = *creator;
         let members = partners.iter().cloned().map(Member::new).collect();
         let (facts, turns, instructions, asked, attempts, cost) = Default::default();
         Some(Self {
             name,
-            token,
+            creator,
             created: *at,
             members,
             facts,
@@ -249,8 +250,8 @@ impl Conversation {
         };
         ConversationRow {
             name: self.name,
-            id: id_of(self.token, self.name),
-            is_of_token: self.token.is_some(),
+            id: id_of(self.creator, self.name),
+            is_of_token: self.creator.payer().is_token(),
             members: closed.members.iter().map(member_row).collect(),
             facts: self.facts.clone(),
             turns: self.turns,
@@ -315,11 +316,11 @@ impl Conversation {
 }
 
 /// Returns a conversation's id, which is also the name of its file.
-pub(super) fn id_of(token: Option<Hash>, name: AgentName) -> AgentName {
+pub(super) fn id_of(creator: Caller, name: AgentName) -> AgentName {
     let hash = Hash::derive(
         "mesh30k conversation v1",
         &[
-            token.unwrap_or(Hash::ZERO).as_bytes(),
+            creator.payer().namespace().as_bytes(),
             name.as_str().as_bytes(),
         ],
     );

@@ -5,6 +5,7 @@ use mesh30k_api::conversations::{
 };
 use mesh30k_ledger::types::{NodeId, TimeMs, Uftns};
 use mesh30k_tasks_core::attached::Usage;
+use mesh30k_tasks_core::caller::Caller;
 use proptest::collection::vec;
 use proptest::prelude::*;
 use serde_json::{Value, json};
@@ -20,7 +21,7 @@ const FACTS: [&str; 2] = ["The code is 4711.", "Ana leads."];
 fn start(partners: Vec<Partner>) -> Conversation {
     let change = Change::Created {
         name: "test".parse().unwrap(),
-        token: None,
+        creator: Caller::Owner,
         partners,
     };
     Conversation::new(&TranscriptEntry {

@@ -90,7 +90,7 @@ impl Chat {
             .clone()
             .map(|name| vec![Partner::Model { name }]);
         partners.as_deref().map_or(Ok(()), check_partners)?;
-        let locked = self.store.lock(self.token, name, partners.clone()).await?;
+        let locked = self.store.lock(self.caller, name, partners.clone()).await?;
         let state = locked.state();
         let tools_tokens = estimate_json(&options.body.value("tools"));
         let has_one_model = state.members.len() == 1 && state.members.iter().all(Member::is_model);
@@ -127,7 +127,7 @@ impl Chat {
         let permit = self
             .store
             .open_answers
-            .admit(self.token, next.members.len())?;
+            .admit(self.caller.payer(), next.members.len())?;
         locked.accept(changes).await?;
 
         let (sender, events) = mpsc::channel(EVENTS_MAX);

@@ -262,6 +262,8 @@ fn instruct(request: &mut Request, instruction: &str) {
 
 #[cfg(test)]
 mod tests {
+    use mesh30k_tasks_core::caller::Caller;
+
     use super::*;
     use crate::RequestBody;
 
@@ -270,7 +272,7 @@ mod tests {
         Prompt::new(Request::new(
             endpoint,
             RequestBody::parse(body.to_string().as_bytes()).unwrap(),
-            None,
+            Caller::Owner,
         ))
         .unwrap()
     }

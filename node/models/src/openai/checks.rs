@@ -45,7 +45,7 @@ impl Gateway {
         let compiled = self
             .models
             .attached()
-            .compile_checks(checks, request.is_delegated)
+            .compile_checks(checks, request.caller)
             .await;
         compiled.map(Some).map_err(|failure| {
             OpenAiError::invalid(&format!("{MESH_FIELD}.checks"), failure.detail)

@@ -49,7 +49,8 @@ impl Gateway {
                 "mesh30k model request",
                 &[endpoint.path().as_bytes(), &request.body.to_bytes()],
             );
-            self.replays.begin(request.token, key.as_bytes(), hash)
+            self.replays
+                .begin(request.caller.payer(), key.as_bytes(), hash)
         });
         let mut recorder = match lookup.transpose()? {
             Some(Lookup::Repeat(Recorded {

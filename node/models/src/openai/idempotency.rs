@@ -9,8 +9,8 @@ use axum::http::{HeaderValue, StatusCode};
 use bytes::Bytes;
 use hashlink::LruCache;
 use mesh30k_ledger::types::Hash;
+use mesh30k_tasks_core::caller::Payer;
 use mesh30k_tasks_core::models::Format;
-use mesh30k_tokens::TokenId;
 use parking_lot::Mutex;
 
 use super::error::OpenAiError;
@@ -42,7 +42,7 @@ type Keys = LruCache<Hash, (Hash, State)>;
 
 /// The recent requests that had a key. Clones share the same state.
 #[derive(Clone)]
-pub(super) struct Replays(Arc<Mutex<LruCache<Option<TokenId>, Keys>>>);
+pub(super) struct Replays(Arc<Mutex<LruCache<Payer, Keys>>>);
 
 pub(super) enum Lookup {
     New(Recorder),
@@ -59,14 +59,14 @@ impl Replays {
     /// Returns the answer to an earlier request with `key`, or claims the key.
     pub(super) fn begin(
         &self,
-        token: Option<TokenId>,
+        payer: Payer,
         key: &[u8],
         request: Hash,
     ) -> Result<Lookup, OpenAiError> {
         let key = Hash::of(key);
         let conflict =
             |code, message: &str| Err(OpenAiError::new(StatusCode::CONFLICT, code, message));
-        self.with_keys(token, |keys| match keys.get(&key) {
+        self.with_keys(payer, |keys| match keys.get(&key) {
             Some((first, _)) if *first != request => conflict(
                 "idempotency_key_reused",
                 "this Idempotency-Key belongs to another request; use a new key",
@@ -86,7 +86,7 @@ impl Replays {
                 keys.insert(key, (request, State::Running));
                 Ok(Lookup::New(Recorder {
                     replays: self.clone(),
-                    token,
+                    payer,
                     key,
                     request,
                     headers: Vec::new(),
@@ -97,13 +97,13 @@ impl Replays {
         })
     }
 
-    fn with_keys<T>(&self, token: Option<TokenId>, use_keys: impl FnOnce(&mut Keys) -> T) -> T {
-        let mut tokens = self.0.lock();
-        let mut keys = tokens
-            .remove(&token)
+    fn with_keys<T>(&self, payer: Payer, use_keys: impl FnOnce(&mut Keys) -> T) -> T {
+        let mut payers = self.0.lock();
+        let mut keys = payers
+            .remove(&payer)
             .unwrap_or_else(|| Keys::new(KEYS_PER_TOKEN_MAX));
         let result = use_keys(&mut keys);
-        tokens.insert(token, keys);
+        payers.insert(payer, keys);
         result
     }
 }
@@ -111,7 +111,7 @@ impl Replays {
 /// Records one answer. If it is dropped before [`Self::finish`], the key can be used again.
 pub(super) struct Recorder {
     replays: Replays,
-    token: Option<TokenId>,
+    payer: Payer,
     key: Hash,
     request: Hash,
     /// The headers that name the model and its file. A repeat needs them, because the model may
@@ -145,7 +145,7 @@ impl Recorder {
 impl Drop for Recorder {
     fn drop(&mut self) {
         let done = self.done.take();
-        self.replays.with_keys(self.token, |keys| {
+        self.replays.with_keys(self.payer, |keys| {
             keys.remove(&self.key);
             let Some(done) = done else { return };
             keys.insert(self.key, (self.request, done));
@@ -168,7 +168,9 @@ mod tests {
     use super::*;
 
     fn begin(replays: &Replays, key: &str) -> Recorder {
-        let Ok(Lookup::New(recorder)) = replays.begin(None, key.as_bytes(), Hash::ZERO) else {
+        let Ok(Lookup::New(recorder)) =
+            replays.begin(Payer::NodeAccount, key.as_bytes(), Hash::ZERO)
+        else {
             panic!("{key}")
         };
         recorder
@@ -182,7 +184,7 @@ mod tests {
 
     fn repeat(replays: &Replays, key: &str) -> Result<usize, (&'static str, bool)> {
         match replays
-            .begin(None, key.as_bytes(), Hash::ZERO)
+            .begin(Payer::NodeAccount, key.as_bytes(), Hash::ZERO)
             .map_err(|error| (error.code, error.is_retryable))?
         {
             Lookup::Repeat(recorded) => Ok(recorded.body.len()),
@@ -196,7 +198,7 @@ mod tests {
         let running = begin(&replays, "a");
         assert_eq!(repeat(&replays, "a"), Err(("request_in_progress", true)));
         assert!(matches!(
-            replays.begin(Some(Hash::ZERO), b"a", Hash::ZERO),
+            replays.begin(Payer::Token(Hash::ZERO), b"a", Hash::ZERO),
             Ok(Lookup::New(_))
         ));
         drop(running);
@@ -204,7 +206,7 @@ mod tests {
         assert_eq!(repeat(&replays, "a"), Ok(3));
         assert_eq!(
             replays
-                .begin(None, b"a", Hash::of(b"other"))
+                .begin(Payer::NodeAccount, b"a", Hash::of(b"other"))
                 .err()
                 .unwrap()
                 .code,

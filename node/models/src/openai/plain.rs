@@ -230,6 +230,7 @@ impl PlainText {
 
 #[cfg(test)]
 mod tests {
+    use mesh30k_tasks_core::caller::Caller;
     use mesh30k_tasks_core::models::Payload;
     use proptest::prelude::*;
 
@@ -240,7 +241,7 @@ mod tests {
         #[test]
         fn streamed_text_equals_whole_text(text in "\\PC{0,20}", tail: Vec<u8>, size in 1_usize..9, is_chat: bool) {
             let endpoint = if is_chat { Endpoint::Chat } else { Endpoint::Responses };
-            let request = Request::new(endpoint, RequestBody::default(), None);
+            let request = Request::new(endpoint, RequestBody::default(), Caller::Owner);
             let bytes = [text.as_bytes(), &tail].concat();
             let mut plain = PlainText::new(&request);
             let mut events = plain.start();

@@ -3,9 +3,9 @@
 use mesh30k_api::models::ModelBill;
 use mesh30k_api::tokens::CallSettings;
 use mesh30k_ledger::types::{Hash, Uftns};
+use mesh30k_tasks_core::caller::Caller;
 use mesh30k_tasks_core::models::{Endpoint, check_request};
 use mesh30k_tasks_core::spec::MAX_COST_DEFAULT;
-use mesh30k_tokens::TokenId;
 use serde::de::DeserializeOwned;
 use serde_json::Value;
 use tokio::sync::watch;
@@ -28,15 +28,12 @@ const OPTIONS: [&str; 7] = [
     "thorough",
 ];
 
-/// A request to an endpoint, and who pays for it.
+/// A request to an endpoint, and who makes it.
 #[derive(Clone, Debug)]
 pub struct Request {
     pub endpoint: Endpoint,
     pub body: RequestBody,
-    /// The spending token that pays, or `None` for the node's owner.
-    pub token: Option<TokenId>,
-    /// See [`ModelCall::is_delegated`].
-    pub is_delegated: bool,
+    pub caller: Caller,
     /// The highest price per 1,000 tokens that the caller accepts. `None` accepts any.
     pub rate_max: Option<Uftns>,
     /// Requests with the same value stay on one server while they can. `None` derives the value
@@ -49,14 +46,11 @@ pub struct Request {
 }
 
 impl Request {
-    /// Creates a request that `token` pays for, or else the node's owner.
-    pub const fn new(endpoint: Endpoint, body: RequestBody, token: Option<TokenId>) -> Self {
-        let is_delegated = token.is_some();
+    pub const fn new(endpoint: Endpoint, body: RequestBody, caller: Caller) -> Self {
         Self {
             endpoint,
             body,
-            token,
-            is_delegated,
+            caller,
             rate_max: None,
             conversation: None,
             group: None,
@@ -146,8 +140,7 @@ impl Request {
             model: self.model()?,
             endpoint: self.endpoint,
             body: body.into(),
-            token: self.token,
-            is_delegated: self.is_delegated,
+            caller: self.caller,
             rate_max: self.rate_max,
             max_tokens: self
                 .max_tokens()
@@ -216,7 +209,7 @@ mod tests {
         Request::new(
             Endpoint::Chat,
             RequestBody::parse(body.to_string().as_bytes())?,
-            None,
+            Caller::Owner,
         )
         .to_call()
     }
@@ -267,7 +260,7 @@ mod tests {
                 .with("n_predict", &7)
                 .with("prompt", &prompt);
             assert_eq!(
-                Request::new(Endpoint::Completions, body, None)
+                Request::new(Endpoint::Completions, body, Caller::Owner)
                     .to_call()
                     .unwrap()
                     .max_tokens,

@@ -13,6 +13,7 @@ use mesh30k_plans_core::api::ModelSource;
 use mesh30k_plans_core::image;
 use mesh30k_plans_core::interpreter::Call;
 use mesh30k_plans_core::value::{Fields, Value};
+use mesh30k_tasks_core::caller::Caller;
 use mesh30k_tasks_core::checks::{self, Check, Checks, Rule};
 use mesh30k_tasks_core::models::{AUTO, COUNCIL, Endpoint, token_price};
 use mesh30k_tasks_core::spec::MAX_COST_DEFAULT;
@@ -130,7 +131,7 @@ async fn answer(
     let request = Request {
         rate_max: Some(quote.rate),
         group: Some(group.clone()),
-        ..Request::new(Endpoint::Chat, body, None)
+        ..Request::new(Endpoint::Chat, body, Caller::Owner)
     };
     let summary = async {
         Ok(services

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use mesh30k_plans_core::value::{Fields, Value};
+use mesh30k_tasks_core::caller::Caller;
 use mesh30k_tasks_core::spec::NativeProgram;
 use mesh30k_types::connectivity::Connectivity;
 use mesh30k_types::failure::Failure;
@@ -72,7 +73,7 @@ pub(crate) async fn environment(
     let text = blocking(move || file.to_text(&*files).map(|text| text.to_string())).await?;
     services
         .tasks
-        .resolve_environment(None, kind, &text, None)
+        .resolve_environment(Caller::Owner, kind, &text, None)
         .await
         .map(Some)
 }

@@ -12,6 +12,7 @@ use mesh30k_plans_core::action::Action;
 use mesh30k_plans_core::interpreter::Call;
 use mesh30k_plans_core::record::{Demand, Intent};
 use mesh30k_tasks::{NewTask, Task, TaskError};
+use mesh30k_tasks_core::caller::Caller;
 use mesh30k_tasks_core::spec::{Program, TaskSpec};
 use mesh30k_tasks_core::status::{PartResult, TaskStatus};
 use mesh30k_types::failure::{Failure, FailureCode};
@@ -258,7 +259,7 @@ impl Worker {
                 .context
                 .services
                 .tasks
-                .submit(NewTask::of_owner(spec.clone()))
+                .submit(NewTask::new(spec.clone(), Caller::Owner))
                 .await
             {
                 Ok(task) => return Ok(task),

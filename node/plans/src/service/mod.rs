@@ -23,12 +23,12 @@ use mesh30k_plans_core::catalog::Catalog;
 use mesh30k_plans_core::value::Value;
 use mesh30k_runtime::supervise::spawn_restarted;
 use mesh30k_store::{Batch, Table};
+use mesh30k_tasks_core::caller::Caller;
 use tokio::sync::{Mutex, OwnedSemaphorePermit, Semaphore};
 
 use self::policy::Policy;
 pub use self::stopped::StoredPlans;
 use self::store::{Record, Store};
-pub use self::submit::Proposer;
 use crate::catalog::catalog;
 use crate::error::PlanError;
 use crate::run::Runs;
@@ -118,16 +118,19 @@ impl Plans {
     ///
     /// # Errors
     /// Fails if the policy is invalid. Only the owner learns the details.
-    pub async fn catalog(&self, is_owner: bool) -> Result<Catalog, PlanError> {
+    pub async fn catalog(&self, caller: Caller) -> Result<Catalog, PlanError> {
         let hidden = || {
             PlanError::Conflict(
                 "the node's policy for plans is invalid; ask its owner to correct it".into(),
             )
         };
-        let policy = self
-            .blocking(Shared::policy)
-            .await
-            .map_err(|error| if is_owner { error } else { hidden() })?;
+        let policy = self.blocking(Shared::policy).await.map_err(|error| {
+            if caller.has_owner_rights() {
+                error
+            } else {
+                hidden()
+            }
+        })?;
         Ok(Catalog {
             denied: policy.deny,
             ..catalog(&self.0.services).await
@@ -160,8 +163,7 @@ impl Plans {
         .await
     }
 
-    /// Signs an approval, which replaces any earlier one. `is_owner` is false for a dashboard
-    /// login.
+    /// Signs an approval, which replaces any earlier one.
     ///
     /// # Errors
     /// Fails if the plan is unknown, the policy denies one of its actions, the request exceeds a
@@ -170,12 +172,12 @@ impl Plans {
         &self,
         id: String,
         request: ApproveRequest,
-        is_owner: bool,
+        caller: Caller,
     ) -> Result<PlanRow, PlanError> {
         self.blocking(move |shared| {
             let record = shared.store.find(&id)?;
             shared.policy()?.check(&record.definition.actions)?;
-            if !is_owner {
+            if !caller.has_owner_rights() {
                 let limit_mib = shared.services.tasks.resources().limits.memory_mib;
                 approval::check_login(&record.row(), &record.definition, limit_mib)?;
             }
@@ -187,7 +189,7 @@ impl Plans {
             )?;
             let change = |record: &mut Record| {
                 // The store is locked here, so a concurrent revocation is not overwritten.
-                record.check_caller(is_owner)?;
+                record.check_caller(caller)?;
                 if let Some(timetable) = &mut record.timetable {
                     timetable.forget_after(approval.signed_at);
                 }
@@ -243,8 +245,8 @@ impl Plans {
         blocking(move || work(&shared)).await
     }
 
-    async fn slot(&self, is_owner: bool) -> Result<OwnedSemaphorePermit, PlanError> {
-        let slots = Arc::clone(if is_owner {
+    async fn slot(&self, caller: Caller) -> Result<OwnedSemaphorePermit, PlanError> {
+        let slots = Arc::clone(if caller.has_owner_rights() {
             &self.0.owner_slots
         } else {
             &self.0.token_slot

@@ -9,6 +9,7 @@ use mesh30k_plans_core::api::{ResumeRequest, RunRow, RunState};
 use mesh30k_plans_core::compile;
 use mesh30k_plans_core::schedule::{Due, run_id};
 use mesh30k_runtime::clock::monotonic;
+use mesh30k_tasks_core::caller::Caller;
 
 use super::store::{OUTDATED_REASON, Record};
 use super::{Plans, Shared, is_active};
@@ -60,7 +61,7 @@ impl Plans {
         &self,
         run: &Run,
         request: ResumeRequest,
-        is_owner: bool,
+        caller: Caller,
     ) -> Result<RunRow, PlanError> {
         let row = run.row();
         if is_active(&row) {
@@ -70,7 +71,7 @@ impl Plans {
         let _approvals = self.0.approvals.lock().await;
         if row.state == RunState::Failed {
             let plan = row.plan;
-            self.blocking(move |shared| shared.check_not_revoked(plan, is_owner))
+            self.blocking(move |shared| shared.check_not_revoked(plan, caller))
                 .await?;
         }
         if let Some(other) = self.blocking(move |shared| shared.rival_of(&row)).await {
@@ -90,7 +91,7 @@ impl Plans {
             Due::Skip(tick) => (tick, Some("an earlier run had not ended".to_owned())),
             Due::Outdated(tick) => (tick, Some(OUTDATED_REASON.to_owned())),
             Due::Start(tick) => match self
-                .start_run(plan, run_id(plan, tick), arguments, true)
+                .start_run(plan, run_id(plan, tick), arguments, Caller::Owner)
                 .await
             {
                 // The tick stays due, so a later poll tries again.

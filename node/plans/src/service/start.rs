@@ -9,6 +9,7 @@ use mesh30k_plans_core::parameter::bind;
 use mesh30k_plans_core::program::Program;
 use mesh30k_plans_core::schedule::{Schedule, Timetable};
 use mesh30k_plans_core::value::Fields;
+use mesh30k_tasks_core::caller::Caller;
 use mesh30k_types::failure::{Failure, FailureCode};
 
 use super::inputs::{self, Place, Snapshot};
@@ -40,12 +41,12 @@ impl Plans {
         &self,
         id: String,
         request: StartRequest,
-        is_owner: bool,
+        caller: Caller,
     ) -> Result<StartAnswer, PlanError> {
         let StartRequest { arguments } = request;
         // A run has the owner's rights, and an argument may choose a command or be sent to the
         // owner's agents.
-        if !is_owner && !arguments.is_empty() {
+        if !caller.has_owner_rights() && !arguments.is_empty() {
             let refusal = "a dashboard login cannot set arguments; use \
                 `mesh30k plan run HASH --arg NAME=VALUE`";
             return Err(PlanError::Forbidden(refusal.into()));
@@ -57,7 +58,7 @@ impl Plans {
             let mut id = Hash([0; 32]);
             getrandom::fill(&mut id.0)
                 .map_err(|error| PlanError::Unavailable(format!("no random id: {error}")))?;
-            let run = Some(self.start_run(hash, id, arguments, is_owner).await?);
+            let run = Some(self.start_run(hash, id, arguments, caller).await?);
             return Ok(StartAnswer {
                 plan: self.blocking(move |shared| shared.row(&record)).await,
                 run,
@@ -65,12 +66,12 @@ impl Plans {
         };
         // A login may start a schedule again, but that must not replace the owner's arguments with
         // the defaults.
-        let arguments = if is_owner {
+        let arguments = if caller.has_owner_rights() {
             arguments
         } else {
             record.scheduled_arguments.clone()
         };
-        let slot = self.slot(true).await?;
+        let slot = self.slot(Caller::Owner).await?;
         self.blocking(move |shared| {
             let _slot = slot;
             shared.admit(hash, &arguments)?;
@@ -89,13 +90,13 @@ impl Plans {
         hash: Hash,
         id: Hash,
         arguments: BTreeMap<String, String>,
-        is_owner: bool,
+        caller: Caller,
     ) -> Result<RunRow, PlanError> {
-        let slot = self.slot(true).await?;
+        let slot = self.slot(Caller::Owner).await?;
         let admitted = self.blocking(move |shared| (shared.admit(hash, &arguments), drop(slot)).0);
         let plan = admitted.await?;
         let _approvals = self.0.approvals.lock().await;
-        self.blocking(move |shared| shared.store.get(hash)?.check_caller(is_owner))
+        self.blocking(move |shared| shared.store.get(hash)?.check_caller(caller))
             .await?;
         let Permission { budget, why } = self
             .blocking(move |shared| shared.current_permission(hash))
@@ -153,10 +154,10 @@ impl Shared {
 
     /// Fails if the plan's approval was revoked, unless the owner asks and the policy covers the
     /// plan. Blocks.
-    pub(super) fn check_not_revoked(&self, hash: Hash, is_owner: bool) -> Result<(), PlanError> {
-        if !is_owner {
+    pub(super) fn check_not_revoked(&self, hash: Hash, caller: Caller) -> Result<(), PlanError> {
+        if !caller.has_owner_rights() {
             // This also refuses an evicted plan, which may have been revoked.
-            return self.store.get(hash)?.check_caller(is_owner);
+            return self.store.get(hash)?.check_caller(caller);
         }
         // A run has its own copy of its plan, and stays usable after the store has evicted the
         // original.

@@ -10,6 +10,7 @@ use mesh30k_ledger::types::{Hash, TimeMs, Uftns};
 use mesh30k_plans_core::action::Hazard;
 use mesh30k_plans_core::api::{Approval, PlanRow, Simulation};
 use mesh30k_plans_core::schedule::Timetable;
+use mesh30k_tasks_core::caller::Caller;
 use parking_lot::{Mutex, MutexGuard};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
@@ -102,8 +103,8 @@ impl Record {
 
     /// Fails if the plan is revoked, unless the caller is the owner. A dashboard login cannot undo
     /// a revocation.
-    pub(super) fn check_caller(&self, is_owner: bool) -> Result<(), PlanError> {
-        if is_owner || !self.is_revoked {
+    pub(super) fn check_caller(&self, caller: Caller) -> Result<(), PlanError> {
+        if caller.has_owner_rights() || !self.is_revoked {
             return Ok(());
         }
         let id = self.definition.hash.short();

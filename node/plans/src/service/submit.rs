@@ -11,6 +11,7 @@ use mesh30k_plans_core::compile;
 use mesh30k_plans_core::program::Program;
 use mesh30k_plans_core::schedule::Schedule;
 use mesh30k_runtime::supervise::spawn;
+use mesh30k_tasks_core::caller::Caller;
 use mesh30k_types::failure::Failure;
 use serde_json::json;
 
@@ -30,13 +31,6 @@ const FILES_BYTES_MAX: usize = 1 << 20;
 const FILE_NAMES_MAX: usize = 128;
 const NAME_CHARS_MAX: usize = 64;
 
-/// The spending token that sends a request.
-#[derive(Clone, Debug)]
-pub struct Proposer {
-    pub token: Hash,
-    pub name: String,
-}
-
 /// A request whose plan is valid. Its name, schedule and folder are normalised.
 struct Checked {
     request: PlanRequest,
@@ -44,8 +38,7 @@ struct Checked {
 }
 
 impl Plans {
-    /// Checks a plan and the paths that it uses, and stores nothing. `proposer` is `None` for the
-    /// owner.
+    /// Checks a plan and the paths that it uses, and stores nothing.
     ///
     /// # Errors
     /// Fails if the folder, the files or the schedule are invalid. Errors in the plan are part of
@@ -53,14 +46,13 @@ impl Plans {
     pub async fn check(
         &self,
         request: PlanRequest,
-        proposer: Option<Proposer>,
+        caller: Caller,
     ) -> Result<CheckAnswer, PlanError> {
-        let is_owner = proposer.is_none();
-        let slot = self.slot(is_owner).await?;
-        let catalog = self.catalog(is_owner).await?;
+        let slot = self.slot(caller).await?;
+        let catalog = self.catalog(caller).await?;
         self.blocking(move |shared| {
             let _slot = slot;
-            Ok(match shared.check(request, is_owner, &catalog)? {
+            Ok(match shared.check(request, caller, &catalog)? {
                 Ok(checked) => CheckAnswer {
                     errors: Vec::new(),
                     steps: checked.program.rows(),
@@ -82,12 +74,12 @@ impl Plans {
     pub async fn submit(
         &self,
         request: PlanRequest,
-        proposer: Option<Proposer>,
+        caller: Caller,
     ) -> Result<PlanDetail, PlanError> {
         let plans = self.clone();
-        let is_owner = proposer.is_none();
-        let slot = self.slot(is_owner).await?;
-        let catalog = self.catalog(is_owner).await?;
+
+        let slot = self.slot(caller).await?;
+        let catalog = self.catalog(caller).await?;
         // A client that disconnects must neither free its slot early nor leave a folder behind.
         let work = spawn("plan-submit", async move {
             let _slot = slot;
@@ -95,14 +87,13 @@ impl Plans {
                 let name = name_of(&request.name);
                 let source = request.source.clone();
                 shared
-                    .check(request, is_owner, &catalog)?
+                    .check(request, caller, &catalog)?
                     .map_err(|errors| rendered(&errors, &name, &source))
             });
             let checked = checked.await?;
             let folder = checked.request.folder.clone();
-            let folder = folder
-                .unwrap_or_else(|| plans.0.store.folder(checked.folder_id(proposer.as_ref())));
-            let detail = Box::pin(plans.store(checked, folder.clone(), proposer)).await;
+            let folder = folder.unwrap_or_else(|| plans.0.store.folder(checked.folder_id(caller)));
+            let detail = Box::pin(plans.store(checked, folder.clone(), caller)).await;
             plans
                 .blocking(move |shared| shared.store.release_folder(&folder))
                 .await;
@@ -111,7 +102,7 @@ impl Plans {
         let mut detail = work
             .await
             .map_err(|_| PlanError::Unavailable("the plan was not stored; try again".into()))??;
-        if !is_owner {
+        if !caller.has_owner_rights() {
             detail.plan.folder = PathBuf::new();
             detail.plan.problem = None;
         }
@@ -122,12 +113,12 @@ impl Plans {
         &self,
         checked: Checked,
         folder: PathBuf,
-        by: Option<Proposer>,
+        caller: Caller,
     ) -> Result<PlanDetail, PlanError> {
         let is_approval_enough = checked.request.is_approval_enough;
         let path = folder.clone();
         let is_dry_run = checked.request.is_dry_run;
-        let is_proposal = by.is_some();
+        let is_proposal = !caller.has_owner_rights();
         if is_proposal
             && let Some(detail) = self.blocking(move |shared| shared.taken_over(&path)).await
         {
@@ -135,7 +126,7 @@ impl Plans {
         }
         let (record, plan, may_run) = self
             .blocking(move |shared| {
-                let (record, plan) = shared.prepare(checked, folder, by)?;
+                let (record, plan) = shared.prepare(checked, folder, caller)?;
                 let stored = shared.store.get(record.definition.hash).ok();
                 let may_run = shared.row(stored.as_deref().unwrap_or(&record)).may_run;
                 Ok::<_, PlanError>((record, plan, may_run))
@@ -174,18 +165,20 @@ impl Shared {
     fn check(
         &self,
         mut request: PlanRequest,
-        is_owner: bool,
+        caller: Caller,
         catalog: &Catalog,
     ) -> Result<Result<Checked, Vec<Diagnostic>>, PlanError> {
-        if request.folder.is_some() && !is_owner {
+        if request.folder.is_some() && !caller.has_owner_rights() {
             return Err(PlanError::Forbidden(
                 "only the node's owner may set `folder`; send `files` instead".into(),
             ));
         }
+        self.proposer_name(caller)
+            .map_err(|failure| PlanError::Forbidden(failure.detail))?;
         let folder = self.normalise(&mut request)?;
         let compiled = compile(&request.source, catalog);
         // The simulation would show the token what one of the owner's runs has done.
-        if !is_owner
+        if !caller.has_owner_rights()
             && compiled
                 .as_ref()
                 .is_ok_and(|program| program.replaces.is_some())
@@ -206,6 +199,21 @@ impl Shared {
                 Err(errors)
             }
         }))
+    }
+
+    /// Returns the name of the token that proposes a plan. The owner's own plans are no proposals.
+    fn proposer_name(&self, caller: Caller) -> Result<Option<String>, Failure> {
+        match caller {
+            Caller::Owner => Ok(None),
+            Caller::Token(token) => {
+                let row = self.services.tasks.context().services.tokens.row(token);
+                let row = row.ok_or_else(|| Failure::forbidden("the token has been revoked"))?;
+                Ok(Some(row.name.to_string()))
+            }
+            Caller::Login | Caller::Member(_) | Caller::Job { .. } => Err(Failure::forbidden(
+                "only the node's owner and its spending tokens can write plans",
+            )),
+        }
     }
 
     /// Validates everything but the source, and opens the request's folder.
@@ -270,7 +278,7 @@ impl Shared {
         &self,
         checked: Checked,
         path: PathBuf,
-        by: Option<Proposer>,
+        caller: Caller,
     ) -> Result<(Record, Prepared), Failure> {
         let Checked {
             request:
@@ -322,7 +330,7 @@ impl Shared {
             hazard: program.hazard(),
             budget: program.budget,
             created: now(),
-            proposed_by: by.map(|proposer| proposer.name),
+            proposed_by: self.proposer_name(caller)?,
             replaces: program.replaces,
             was_approved: false,
             is_revoked: false,
@@ -345,7 +353,7 @@ impl Shared {
 impl Checked {
     /// Names the folder that the node creates. Each token has its own folders, and therefore its
     /// own hashes.
-    fn folder_id(&self, proposer: Option<&Proposer>) -> Hash {
+    fn folder_id(&self, caller: Caller) -> Hash {
         let PlanRequest {
             source,
             name,
@@ -353,7 +361,7 @@ impl Checked {
             schedule,
             ..
         } = &self.request;
-        let all = json!([proposer.map(|it| it.token), name, source, files, schedule]);
+        let all = json!([caller, name, source, files, schedule]);
         Hash::derive("mesh30k plan folder v1", &[all.to_string().as_bytes()])
     }
 }

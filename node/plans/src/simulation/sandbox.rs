@@ -8,6 +8,7 @@ use mesh30k_ledger::types::{Hash, SpanMs};
 use mesh30k_plans_core::interpreter::Call;
 use mesh30k_plans_core::value::Value;
 use mesh30k_tasks::NewTask;
+use mesh30k_tasks_core::caller::Caller;
 use mesh30k_tasks_core::spec::{Prefer, Program, TaskOptions, TaskSpec};
 use mesh30k_tasks_core::status::{PartResult, TaskState};
 use mesh30k_types::failure::Failure;
@@ -262,18 +263,27 @@ impl Simulator<'_> {
             hosts,
             timeout_ms: Some(timeout_ms),
             fail_if_frozen: true,
-            is_delegated: self.is_proposal,
             ..TaskOptions::default()
+        };
+        let spec = TaskSpec {
+            label,
+            options,
+            ..spec
+        };
+
+        // A token has not uploaded the files of its samples, and must not read their tasks. So
+        // these local tasks get the rights of a login.
+        let submitter = if self.is_proposal {
+            Caller::Login
+        } else {
+            Caller::Owner
         };
         let task = self
             .services
             .tasks
-            .submit(NewTask::of_owner(TaskSpec {
-                label,
-                options,
-                ..spec
-            }))
+            .submit(NewTask::new(spec, submitter))
             .await?;
+
         let mut archives = Vec::new();
         let status = task.settled().await;
         // The node keeps an output for a week unless it is read.

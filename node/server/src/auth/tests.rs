@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 use axum::Router;
+use axum::http::HeaderMap;
 use axum::middleware::from_fn_with_state;
 use axum::routing::{get, post};
 use hyper_util::service::TowerToHyperService;
@@ -288,11 +289,12 @@ async fn stream_holds_its_share_and_ends_with_its_login() {
     let login = auth.tokens.log_in(TimeMs(clock::wall_ms())).unwrap().token;
     let request = Request::get("/v1/live").header("authorization", format!("Bearer {login}"));
     let request = request.body(Body::empty()).unwrap();
-    let scope = auth.check(&request).unwrap();
+    let identity = auth.check(&request).unwrap();
+    let scope = identity.map(|it| it.scope);
     let open = || {
         let share = auth.share(&request, scope).ok().flatten()?;
         let revoked = Arc::clone(&auth)
-            .revoked(request.headers().clone(), scope)
+            .revoked(Credential::of(&request), identity)
             .boxed();
         let silent = Body::from_stream(stream::pending::<std::io::Result<Vec<u8>>>());
         Some(guard_stream(silent, revoked, share).into_data_stream())

@@ -21,13 +21,14 @@ use mesh30k_ledger::types::Hash;
 use mesh30k_runtime::supervise::spawn;
 use mesh30k_tasks::attached::ParentCall;
 use mesh30k_tasks::{Task, TaskError};
+use mesh30k_tasks_core::caller::Caller;
 use mesh30k_tokens::{TokenError, TokenId};
 use schemars::JsonSchema;
 use serde::Deserialize;
 
 pub(super) use self::pinned::call_pinned;
 use self::spec::Work;
-use super::bearer::{Caller, PayerAuth, SpenderAuth};
+use super::bearer::PayerAuth;
 use super::extract::{Body, Params, Segment, Wait};
 use super::ledger::blocking;
 use super::problem::ApiError;
@@ -99,7 +100,7 @@ async fn call(
         }
         (None, None) => None,
     };
-    let earlier = |id: Hash| find(&state, Caller::Spender(token), &id.to_string()).ok();
+    let earlier = |id: Hash| find(&state, Caller::Token(token), &id.to_string()).ok();
     let id = match parent.as_ref().map(|parent| parent.key) {
         None => spec::task_id(token, request.request_id.as_deref())?,
         Some(None) => spec::task_id(token, None)?,
@@ -149,7 +150,7 @@ async fn submit(
     }: NewCall,
 ) -> Result<Task, ApiError> {
     let is_nested = parent.is_some();
-    let mut new = work.into_task(&state, id, Some(token)).await?;
+    let mut new = work.into_task(&state, id, Caller::Token(token)).await?;
     new.has_free_fallback = has_free_fallback(&state, &new.spec.program, is_nested)?;
     let options = &mut new.spec.options;
     options.timeout_ms = options.timeout_ms.into_iter().chain(timeout_ms).min();
@@ -212,7 +213,7 @@ async fn show(
     Segment(id): Segment<Hash>,
     Params(wait): Params<Wait>,
 ) -> Answer<CallRow> {
-    let task = find(&state, Caller::Spender(token), &id.to_string())?;
+    let task = find(&state, Caller::Token(token), &id.to_string())?;
     result::wait(&task, wait.duration()).await.map(Json)
 }
 
@@ -230,7 +231,7 @@ async fn models(
 
 async fn budget(
     State(state): State<ApiState>,
-    SpenderAuth(token): SpenderAuth,
+    PayerAuth { token, .. }: PayerAuth,
 ) -> Answer<BudgetAnswer> {
     let row = state
         .tokens()

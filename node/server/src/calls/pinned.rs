@@ -34,7 +34,7 @@ pub(crate) async fn call_pinned(state: &ApiState, call: AgentCall) -> Result<Age
     let task = match state
         .member()?
         .tasks
-        .history(call.token)
+        .history(call.caller)
         .task(&call.id.to_string())
     {
         Err(TaskError::NotFound(_)) => submit(state, call).await.map_err(explain)?,
@@ -70,7 +70,7 @@ async fn submit(
         name,
         host,
         input,
-        token,
+        caller,
     }: AgentCall,
 ) -> Result<Task, ApiError> {
     let roster = state.ledger().reader().roster();
@@ -84,7 +84,7 @@ async fn submit(
         ..CallRequest::default()
     };
     let work = blocking(move || Work::new(request)).await??;
-    let mut new = work.into_task(state, id, token).await?;
+    let mut new = work.into_task(state, id, caller).await?;
     new.spec.options.hosts = Vec::from_iter(host);
     Ok(state.member()?.tasks.submit(new).await?)
 }

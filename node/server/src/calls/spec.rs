@@ -6,6 +6,7 @@ use mesh30k_ledger::query::{self, needed_reserve};
 use mesh30k_ledger::types::{Hash, Skill, Uftns};
 use mesh30k_tasks::NewTask;
 use mesh30k_tasks_core::attached::INPUT_BYTES_MAX;
+use mesh30k_tasks_core::caller::{Caller, Payer};
 use mesh30k_tokens::TokenId;
 use mesh30k_types::blob::BlobRef;
 
@@ -87,14 +88,14 @@ impl Work {
         self,
         state: &ApiState,
         id: Hash,
-        token: Option<TokenId>,
+        caller: Caller,
     ) -> Result<NewTask, ApiError> {
         let tasks = &state.member()?.tasks;
         let mut program = self.program.clone();
         let (label, options) = match &mut program {
             Program::Wasm(program) => (
                 label_of(&program.args),
-                options(Prefer::Fast, program_cost_max(state, token)?, TIMEOUT_MS),
+                options(Prefer::Fast, program_cost_max(state, caller)?, TIMEOUT_MS),
             ),
             Program::Native(program) => (
                 label_of(&program.args),
@@ -137,9 +138,8 @@ impl Work {
             options,
         };
         Ok(NewTask {
-            token,
             inline_inputs: self.blobs.into(),
-            ..NewTask::of_owner(spec)
+            ..NewTask::new(spec, caller)
         })
     }
 }
@@ -188,8 +188,11 @@ fn options(prefer: Prefer, max_cost: Uftns, timeout_ms: u64) -> TaskOptions {
 }
 
 /// Returns the spending limit of a sandboxed program: as much as the token and the account can pay.
-fn program_cost_max(state: &ApiState, token: Option<TokenId>) -> Result<Uftns, ApiError> {
-    let row = token.and_then(|token| state.tokens().row(token));
+fn program_cost_max(state: &ApiState, caller: Caller) -> Result<Uftns, ApiError> {
+    let row = match caller.payer() {
+        Payer::NodeAccount => None,
+        Payer::Token(token) => state.tokens().row(token),
+    };
     let left = row.map_or(0, |row| row.limit_uftns.0.saturating_sub(row.spent_uftns.0));
     let fees = state.member()?.tasks.token_charge(Uftns::ZERO);
     Ok(Uftns(left.min(balance(state)?.0).saturating_sub(fees.0)).min(PROGRAM_COST_MAX))

@@ -11,14 +11,15 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use aide::UseApi;
+use axum::Extension;
 use axum::Json;
 use axum::extract::State;
-use axum::http::HeaderMap;
 use axum::response::sse::{Event, Sse};
 use axum::response::{IntoResponse, Response};
 use futures::{StreamExt as _, stream};
 use mesh30k_api::earnings::{AgentEarnings, Earnings};
 use mesh30k_api::live::LiveState;
+use mesh30k_api::permissions::Permission;
 use mesh30k_ledger::types::AgentId;
 use mesh30k_types::time::TimeUs;
 use serde::Serialize;
@@ -26,7 +27,7 @@ use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore, watch};
 use tokio_util::sync::CancellationToken;
 
 use self::composer::Composer;
-use super::bearer::may_operate;
+use super::bearer::Identity;
 use super::earnings::EarningsCache;
 use super::openapi::EventStream;
 use super::problem::ApiError;
@@ -158,7 +159,7 @@ impl Viewer {
 /// `events` message, because it contains the agents' answers.
 pub(super) async fn live(
     State(state): State<ApiState>,
-    headers: HeaderMap,
+    identity: Option<Extension<Identity>>,
 ) -> Result<UseApi<Response, EventStream>, ApiError> {
     let full = || {
         ApiError::unavailable(format!(
@@ -167,11 +168,11 @@ pub(super) async fn live(
         ))
     };
     let viewer = state.live().enter().ok_or_else(full)?;
-    let is_owner = may_operate(&state, &headers);
+    let may_operate = identity.is_some_and(|it| Permission::Operate.is_granted_to(it.scope));
     let messages = stream::unfold(viewer, |mut viewer| async move {
         Some((viewer.next().await?, viewer))
     })
-    .filter(move |(name, _)| ready(is_owner || *name != "events"))
+    .filter(move |(name, _)| ready(may_operate || *name != "events"))
     .map(|(name, json)| Ok::<_, Infallible>(Event::default().event(name).data(json)));
     // The header stops nginx from buffering the stream.
     Ok(([("x-accel-buffering", "no")], Sse::new(messages))

@@ -1,16 +1,17 @@
 //! Routes that list or cancel many tasks.
 
+use axum::Extension;
 use axum::Json;
 use axum::extract::State;
 use mesh30k_api::tasks::{
     CancelAnswer, CancelRequest, NamePattern, TASKS_PAGE_MAX, TaskFilter, TaskPage, TaskState,
 };
+use mesh30k_tasks_core::caller::Caller;
 use mesh30k_types::agent_name::AgentName;
 use schemars::JsonSchema;
 use serde::Deserialize;
 
 use super::{Answer, detached, history};
-use crate::bearer::Caller;
 use crate::extract::{Body, Params};
 use crate::state::ApiState;
 
@@ -39,7 +40,7 @@ pub(super) struct ListParams {
 
 pub(super) async fn list(
     State(state): State<ApiState>,
-    caller: Caller,
+    Extension(caller): Extension<Caller>,
     Params(params): Params<ListParams>,
 ) -> Answer<TaskPage> {
     let filter = TaskFilter {
@@ -58,7 +59,7 @@ pub(super) async fn list(
 
 pub(super) async fn cancel(
     State(state): State<ApiState>,
-    caller: Caller,
+    Extension(caller): Extension<Caller>,
     Body(request): Body<CancelRequest, CANCEL_BYTES_MAX>,
 ) -> Answer<CancelAnswer> {
     let cancelled = detached(history(&state, caller)?.cancel(request)).await??;

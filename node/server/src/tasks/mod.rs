@@ -12,23 +12,24 @@ mod tunnel;
 
 use std::time::Duration;
 
+use axum::Extension;
 use axum::Json;
 use axum::extract::State;
 use futures::FutureExt as _;
 use mesh30k_api::resources::Resources;
 use mesh30k_api::tasks::{
-    AgentQuery, CancelRequest, NewLimits, Program, ProofRow, QuotesAnswer, RetryRequest, TaskSpec,
-    TaskStatus, TimelineEntry,
+    AgentQuery, CancelRequest, Program, ProofRow, QuotesAnswer, RetryRequest, TaskSpec, TaskStatus,
+    TimelineEntry,
 };
 use mesh30k_ledger::types::Skill;
 use mesh30k_runtime::supervise;
 use mesh30k_tasks::{History, NewTask, Task, TaskError, gate};
+use mesh30k_tasks_core::caller::{Caller, Payer};
 use schemars::JsonSchema;
 use serde::Deserialize;
 use tokio::time::timeout;
 
 pub(super) use self::output::{DOWNLOADS_MAX, OutputResponse};
-use super::bearer::Caller;
 use super::extract::{Body, Params, Segment, Wait};
 use super::problem::ApiError;
 use super::routes::Routes;
@@ -179,32 +180,27 @@ async fn quotes(State(state): State<ApiState>) -> Answer<QuotesAnswer> {
 
 async fn submit(
     State(state): State<ApiState>,
-    caller: Caller,
-    Body(mut spec): Body<TaskSpec, SPEC_BYTES_MAX>,
+    Extension(caller): Extension<Caller>,
+    Body(spec): Body<TaskSpec, SPEC_BYTES_MAX>,
 ) -> Answer<TaskStatus> {
-    if !matches!(caller, Caller::Owner) && !spec.options.callers.is_empty() {
+    if !caller.has_owner_rights() && !spec.options.callers.is_empty() {
         return Err(ApiError::bad_request(
             "only the node sets `callers`; remove it",
         ));
     }
     // A client may delay its body until its token, and with it the token's name and limits, is
     // gone.
-    if caller
-        .token()
-        .is_some_and(|token| state.tokens().job_rights(token).is_none())
+    if let Payer::Token(token) = caller.payer()
+        && state.tokens().job_rights(token).is_none()
     {
         return Err(ApiError::unauthorized(
             "the token was revoked during this request",
         ));
     }
-    if matches!(caller, Caller::Login) {
+    if caller == Caller::Login {
         check_login_task(&spec)?;
-        spec.options.is_delegated = true;
     }
-    let mut new = NewTask {
-        token: caller.token(),
-        ..NewTask::of_owner(spec)
-    };
+    let mut new = NewTask::new(spec, caller);
     let asks_any_model = matches!(
         new.spec.program,
         Program::Agent(AgentQuery {
@@ -246,7 +242,7 @@ fn check_login_task(spec: &TaskSpec) -> Result<(), ApiError> {
 
 async fn show(
     State(state): State<ApiState>,
-    caller: Caller,
+    Extension(caller): Extension<Caller>,
     Segment(id): Segment<String>,
     Params(ChangeParams { after, wait_ms }): Params<ChangeParams>,
 ) -> Answer<TaskStatus> {
@@ -262,7 +258,7 @@ async fn show(
 
 async fn timeline(
     State(state): State<ApiState>,
-    caller: Caller,
+    Extension(caller): Extension<Caller>,
     Segment(id): Segment<String>,
 ) -> Answer<Vec<TimelineEntry>> {
     Ok(Json(history(&state, caller)?.timeline(&id)?))
@@ -272,7 +268,7 @@ async fn timeline(
 /// `is_settled` is false.
 async fn cancel(
     State(state): State<ApiState>,
-    caller: Caller,
+    Extension(caller): Extension<Caller>,
     Segment(id): Segment<String>,
 ) -> Answer<TaskStatus> {
     let task = find(&state, caller, &id)?;
@@ -283,29 +279,19 @@ async fn cancel(
 
 async fn retry(
     State(state): State<ApiState>,
-    caller: Caller,
+    Extension(caller): Extension<Caller>,
     Segment(id): Segment<String>,
     Body(request): Body<RetryRequest>,
 ) -> Answer<TaskStatus> {
     let task = find(&state, caller, &id)?;
-    // A retry keeps the rights of the task's submitter. The task may be a step of a plan that the
-    // owner has revoked.
-    let is_harmless = if task.is_native() {
-        task.is_offline_command() && request.limits == NewLimits::default()
-    } else {
-        task.is_sandboxed() || task.is_delegated()
+    let request = match caller {
+        Caller::Owner | Caller::Token(_) | Caller::Member(_) => request,
+        Caller::Login | Caller::Job { .. } => login_retry(&task, &request)?,
     };
-    if matches!(caller, Caller::Login) && (task.is_at_most_once() || !is_harmless) {
-        return Err(ApiError::refused(format!(
-            "a dashboard login cannot repeat a task that may have effects outside the mesh, or \
-             change its limits; run `mesh30k task retry --failed {}`",
-            task.status().id.short()
-        )));
-    }
+
     // The CLI reads the variables that the task names, so another person could otherwise obtain the
-    // owner's. A login could set variables such as `BASH_ENV` in the owner's job.
-    let is_submitter = task.token() == caller.token() && !matches!(caller, Caller::Login);
-    if !is_submitter && !request.secrets.is_empty() {
+    // owner's.
+    if !caller.may_enter_jobs_of(task.submitter()) && !request.secrets.is_empty() {
         return Err(ApiError::conflict(
             "the task needs secrets, so only the person who submitted it can retry it",
         ));
@@ -317,11 +303,30 @@ async fn retry(
     Ok(Json(history(&state, caller)?.status_of_task(&task)))
 }
 
+/// Builds a login's retry, which repeats a task as it was submitted. A request that asks for
+/// anything else is refused.
+fn login_retry(task: &Task, asked: &RetryRequest) -> Result<RetryRequest, ApiError> {
+    let unchanged = RetryRequest {
+        failed: asked.failed,
+        ..RetryRequest::default()
+    };
+    if *asked == unchanged && task.may_be_retried_by_login() {
+        return Ok(unchanged);
+    }
+
+    Err(ApiError::refused(format!(
+        "a dashboard login cannot repeat a task that may have effects outside the mesh, or change \
+         its limits, payer or secrets; run `mesh30k task retry --failed {}`",
+        task.status().id.short()
+    )))
+}
+
 async fn prove(
     State(state): State<ApiState>,
+    Extension(caller): Extension<Caller>,
     Segment(id): Segment<String>,
 ) -> Answer<Vec<ProofRow>> {
-    let task = find(&state, Caller::Owner, &id)?;
+    let task = find(&state, caller, &id)?;
     let rows = timeout(PROVE_WAIT, detached(async move { task.prove().await }))
         .await
         .map_err(|_| {
@@ -341,7 +346,7 @@ pub(super) fn find(state: &ApiState, caller: Caller, prefix: &str) -> Result<Tas
 }
 
 fn history(state: &ApiState, caller: Caller) -> Result<History, ApiError> {
-    Ok(state.member()?.tasks.history(caller.token()))
+    Ok(state.member()?.tasks.history(caller))
 }
 
 /// Runs `work` to completion even if the client disconnects, which drops the request's future. The

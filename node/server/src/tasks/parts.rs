@@ -1,6 +1,7 @@
 //! Routes for the parts of a task. Every response is bounded, however many parts the task has.
 
 use aide::UseApi;
+use axum::Extension;
 use axum::Json;
 use axum::extract::State;
 use axum::response::Response;
@@ -10,6 +11,7 @@ use mesh30k_api::tasks::{
     PartStatus, PartTails, PartUsage, PartsOverview, RESULTS_PAGE_MAX, StoppedLogs, TaskStatus,
 };
 use mesh30k_tasks::{Task, TaskError, gate};
+use mesh30k_tasks_core::caller::Caller;
 use mesh30k_types::live_files::{FileAnswer, FileQuery};
 use mesh30k_types::output::LogStream;
 use schemars::JsonSchema;
@@ -18,7 +20,6 @@ use tokio::time::timeout;
 
 use super::json_array::json_array;
 use super::{Answer, OutputResponse, find, history};
-use crate::bearer::Caller;
 use crate::extract::{Body, Params, Segment, Segments, Wait};
 use crate::problem::ApiError;
 use crate::state::ApiState;
@@ -116,7 +117,7 @@ pub(super) struct LogParams {
 
 pub(super) async fn list(
     State(state): State<ApiState>,
-    caller: Caller,
+    Extension(caller): Extension<Caller>,
     Segment(id): Segment<String>,
     Params(PartsParams {
         from,
@@ -133,7 +134,7 @@ pub(super) async fn list(
 
 pub(super) async fn ended(
     State(state): State<ApiState>,
-    caller: Caller,
+    Extension(caller): Extension<Caller>,
     Segment(id): Segment<String>,
     Params(EndedParams {
         after,
@@ -159,7 +160,7 @@ pub(super) async fn ended(
 
 pub(super) async fn running(
     State(state): State<ApiState>,
-    caller: Caller,
+    Extension(caller): Extension<Caller>,
     Segment(id): Segment<String>,
 ) -> Answer<Vec<PartRow>> {
     gate::enter().await;
@@ -170,7 +171,7 @@ pub(super) async fn running(
 
 pub(super) async fn overview(
     State(state): State<ApiState>,
-    caller: Caller,
+    Extension(caller): Extension<Caller>,
     Segment(id): Segment<String>,
 ) -> Answer<PartsOverview> {
     Ok(Json(find(&state, caller, &id)?.overview().await))
@@ -178,7 +179,7 @@ pub(super) async fn overview(
 
 pub(super) async fn usage(
     State(state): State<ApiState>,
-    caller: Caller,
+    Extension(caller): Extension<Caller>,
     Segment(id): Segment<String>,
 ) -> Answer<Vec<PartUsage>> {
     Ok(Json(find(&state, caller, &id)?.usage().await))
@@ -186,7 +187,7 @@ pub(super) async fn usage(
 
 pub(super) async fn tails(
     State(state): State<ApiState>,
-    caller: Caller,
+    Extension(caller): Extension<Caller>,
     Segments(PartPath { id, part }): Segments<PartPath>,
 ) -> Answer<PartTails> {
     Ok(Json(find(&state, caller, &id)?.tails(part).await?))
@@ -194,12 +195,12 @@ pub(super) async fn tails(
 
 pub(super) async fn output(
     State(state): State<ApiState>,
-    caller: Caller,
+    Extension(caller): Extension<Caller>,
     Segments(PartPath { id, part }): Segments<PartPath>,
     Params(OutputParams { wait_ms, keep }): Params<OutputParams>,
 ) -> Result<OutputResponse, ApiError> {
     let task = find(&state, caller, &id)?;
-    let keep = keep || !may_mark_read(&state, caller, &task);
+    let keep = keep || !may_mark_read(caller, &task);
     let output = async {
         if keep {
             task.peek_output(part).await
@@ -215,7 +216,7 @@ pub(super) async fn output(
 
 pub(super) async fn log(
     State(state): State<ApiState>,
-    caller: Caller,
+    Extension(caller): Extension<Caller>,
     Segments(PartPath { id, part }): Segments<PartPath>,
     Params(LogParams { stream, offset }): Params<LogParams>,
 ) -> Answer<LogChunk> {
@@ -226,7 +227,7 @@ pub(super) async fn log(
 
 pub(super) async fn files(
     State(state): State<ApiState>,
-    caller: Caller,
+    Extension(caller): Extension<Caller>,
     Segments(PartPath { id, part }): Segments<PartPath>,
     Params(FilesParams { path, source }): Params<FilesParams>,
 ) -> Answer<PartFiles> {
@@ -241,7 +242,7 @@ pub(super) async fn files(
 
 pub(super) async fn file(
     State(state): State<ApiState>,
-    caller: Caller,
+    Extension(caller): Extension<Caller>,
     Segments(PartPath { id, part }): Segments<PartPath>,
     Params(FileParams {
         path,
@@ -269,7 +270,7 @@ fn wrong_answer() -> ApiError {
 
 pub(super) async fn stopped_logs(
     State(state): State<ApiState>,
-    caller: Caller,
+    Extension(caller): Extension<Caller>,
     Segment(id): Segment<String>,
     Params(StoppedParams { part }): Params<StoppedParams>,
 ) -> Answer<StoppedLogs> {
@@ -278,12 +279,12 @@ pub(super) async fn stopped_logs(
 
 pub(super) async fn acknowledge(
     State(state): State<ApiState>,
-    caller: Caller,
+    Extension(caller): Extension<Caller>,
     Segment(id): Segment<String>,
     Body(request): Body<AcknowledgeRequest>,
 ) -> Answer<TaskStatus> {
     let task = find(&state, caller, &id)?;
-    if may_mark_read(&state, caller, &task) {
+    if may_mark_read(caller, &task) {
         for part in request.parts {
             task.acknowledge(part);
         }
@@ -293,9 +294,6 @@ pub(super) async fn acknowledge(
 
 /// Another person still needs an output that the owner has looked at. The owner does read for apps
 /// and revoked tokens, whose outputs could otherwise never be released.
-fn may_mark_read(state: &ApiState, caller: Caller, task: &Task) -> bool {
-    task.token() == caller.token()
-        || task
-            .token()
-            .is_some_and(|token| state.tokens().job_rights(token).is_none())
+fn may_mark_read(caller: Caller, task: &Task) -> bool {
+    caller.is_same_person(task.submitter()) || !task.has_valid_submitter()
 }

@@ -3,6 +3,7 @@
 
 use std::io;
 
+use axum::Extension;
 use axum::extract::{FromRequestParts, State};
 use axum::http::request::Parts;
 use axum::http::{StatusCode, header};
@@ -12,12 +13,12 @@ use hyper_util::rt::TokioIo;
 use mesh30k_ledger::types::NodeId;
 use mesh30k_runtime::supervise;
 use mesh30k_tasks::Task;
+use mesh30k_tasks_core::caller::Caller;
 use mesh30k_types::connectivity::{Target, UPGRADE_PROTOCOL};
 use mesh30k_types::failure::{Failure, FailureCode};
 use serde::Deserialize;
 
 use super::find;
-use crate::bearer::Caller;
 use crate::extract::{Body, Params, Segments};
 use crate::problem::ApiError;
 use crate::state::ApiState;
@@ -50,7 +51,7 @@ impl FromRequestParts<ApiState> for Upgrade {
 
 pub(super) async fn open(
     State(state): State<ApiState>,
-    caller: Caller,
+    Extension(caller): Extension<Caller>,
     Segments((id, part)): Segments<(String, u32)>,
     Params(TunnelParams { via }): Params<TunnelParams>,
     Upgrade(upgrade): Upgrade,
@@ -100,7 +101,7 @@ pub(super) async fn open(
 /// The node's owner sees every task, but another person's job has that person's secrets.
 fn own_task(state: &ApiState, caller: Caller, id: &str) -> Result<Task, ApiError> {
     let task = find(state, caller, id)?;
-    if task.token() != caller.token() {
+    if !caller.may_enter_jobs_of(task.submitter()) {
         return Err(ApiError::refused(
             "only the person who submitted a task can connect to its jobs",
         ));

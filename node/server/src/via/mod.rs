@@ -1,11 +1,11 @@
 //! A reverse proxy for the task API of another member, behind `mesh30k run --via`.
 //!
 //! ```text
-//! owner --> /v1/via/MEMBER/v1/tasks/... ==tunnel==> the member's router, with this node's token there
+//! owner --> /v1/via/MEMBER/v1/tasks/... ==tunnel==> the member's router, as `Caller::Member`
 //! ```
 //!
 //! A tunnel carries one request. No header crosses it except the content type. So the owner token
-//! stays at home, and the sender can neither choose its token nor pass for a local client.
+//! stays at home, and the sender can neither choose who it is nor pass for a local client.
 
 mod body;
 
@@ -190,16 +190,13 @@ async fn answer(
         writer.shutdown().await
     };
     lease
-        .guard(
-            || state.tokens().bearer_of_member(member).is_some(),
-            respond,
-        )
+        .guard(|| state.tokens().member(member).is_some(), respond)
         .await
 }
 
 /// Checks the owner's consent, and returns the head of the request that the router gets.
 fn admit(state: &ApiState, member: NodeId, route: &ApiRoute) -> Result<Request<()>, Failure> {
-    let Some(bearer) = state.tokens().bearer_of_member(member) else {
+    let Some(caller) = state.tokens().member(member) else {
         let name = name_of(state, member);
         return Err(Failure::declined(format!(
             "it has not agreed to keep the tasks of {name}; its owner can run \
@@ -218,7 +215,7 @@ fn admit(state: &ApiState, member: NodeId, route: &ApiRoute) -> Result<Request<(
         // This marks the request as remote, so it gets nothing that a local client gets without a
         // token.
         .header(header::VIA, "1.1 mesh30k")
-        .header(header::AUTHORIZATION, format!("Bearer {bearer}"))
+        .extension(caller)
         .header(header::CONTENT_TYPE, route.content.media_type())
         .body(())
         .map_err(|error| Failure::invalid(error.to_string()))

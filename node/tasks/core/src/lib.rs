@@ -1,6 +1,7 @@
 //! The logic of tasks, without I/O.
 //!
 //! - [`spec`] and [`status`]: a task as a client submits it, and as the client sees it afterwards.
+//! - [`caller`]: who asks for something, what they may use, and who pays.
 //! - [`filter`] selects tasks to list or cancel, and [`retention`] selects those to forget.
 //! - [`record`]: the stored state machine of a task. [`secrets`] stay out of it.
 //! - [`placement`] ranks the agents in the registry, [`sybil`] chooses the ones to survey, and
@@ -48,6 +49,7 @@
 
 pub mod attached;
 pub mod backlog;
+pub mod caller;
 pub mod checks;
 pub mod consent;
 pub mod contexts;

@@ -15,6 +15,7 @@ use std::ops::Deref;
 use mesh30k_ledger::types::{Hash, TimeMs};
 
 use crate::backlog::Weight;
+use crate::caller::Payer;
 use crate::record::{Submission, TaskRecord};
 use crate::spec::TaskSpec;
 use crate::status::TaskState;
@@ -73,8 +74,7 @@ pub struct Size {
 #[derive(Clone, Copy, Debug)]
 pub struct Retained {
     pub id: Hash,
-    /// The token that submitted the task.
-    pub token: Option<Hash>,
+    pub payer: Payer,
     pub size: Size,
     pub ended: Option<TimeMs>,
     pub is_needed: bool,
@@ -164,7 +164,7 @@ impl Retained {
     pub fn of(submission: &Submission, size: Size, record: &TaskRecord, now: TimeMs) -> Self {
         Self {
             id: submission.spec.id,
-            token: submission.token.map(|(token, _)| token),
+            payer: submission.submitter.payer(),
             size,
             ended: record.ended(),
             is_needed: is_needed(record, now),
@@ -210,9 +210,9 @@ impl fmt::Display for Size {
 
 impl Retention {
     /// Returns whether to sweep before a `new` task is admitted. `now` is monotonic.
-    pub fn is_sweep_due(&self, token: Option<Hash>, new: Size, now: TimeMs) -> bool {
+    pub fn is_sweep_due(&self, payer: Payer, new: Size, now: TimeMs) -> bool {
         let is_older_than = |age_ms| self.swept_at.is_none_or(|at| now.since_ms(at) >= age_ms);
-        if self.check(token, new).is_err() {
+        if self.check(payer, new).is_err() {
             return self.admitted.tasks > 0 || is_older_than(FULL_SWEEP_AFTER_MS);
         }
         self.admitted.plus(new).exceeds(SWEEP_AFTER) || is_older_than(SWEEP_AFTER_MS)
@@ -232,7 +232,7 @@ impl Retention {
         let mut forgotten = Vec::new();
         for task in tasks {
             if task.is_needed {
-                self.count(task.token, task.size);
+                self.count(task.payer, task.size);
             } else if task.is_recent_failure && !failures.plus(task.size).exceeds(FAILURES_MAX) {
                 failures = failures.plus(task.size);
             } else if history.plus(task.size).exceeds(HISTORY_MAX) {
@@ -248,14 +248,14 @@ impl Retention {
     ///
     /// # Errors
     /// Fails if the needed tasks of the node or of the token would exceed their limit.
-    pub fn admit(&mut self, token: Option<Hash>, new: Size) -> Result<(), RetentionFull> {
-        self.check(token, new)?;
-        self.count(token, new);
+    pub fn admit(&mut self, payer: Payer, new: Size) -> Result<(), RetentionFull> {
+        self.check(payer, new)?;
+        self.count(payer, new);
         self.admitted = self.admitted.plus(new);
         Ok(())
     }
 
-    fn check(&self, token: Option<Hash>, new: Size) -> Result<(), RetentionFull> {
+    fn check(&self, payer: Payer, new: Size) -> Result<(), RetentionFull> {
         let fits = |holder: &'static str, held: Size, limit: Size| {
             let needed = held.plus(new);
             if needed.exceeds(limit) {
@@ -268,7 +268,7 @@ impl Retention {
                 Ok(())
             }
         };
-        if let Some(token) = token {
+        if let Payer::Token(token) = payer {
             fits(
                 "token",
                 self.needed_by_token
@@ -287,9 +287,9 @@ impl Retention {
         fits("node", self.needed, NEEDED_MAX)
     }
 
-    fn count(&mut self, token: Option<Hash>, size: Size) {
+    fn count(&mut self, payer: Payer, size: Size) {
         self.needed = self.needed.plus(size);
-        if let Some(token) = token {
+        if let Payer::Token(token) = payer {
             let held = self.needed_by_token.entry(token).or_default();
             *held = held.plus(size);
         }
@@ -312,7 +312,7 @@ mod tests {
         let id = Hash::of(&ended_ms.to_le_bytes());
         Retained {
             id,
-            token: None,
+            payer: Payer::NodeAccount,
             size: ONE,
             ended: Some(TimeMs(ended_ms)),
             is_needed,
@@ -429,20 +429,22 @@ mod tests {
 
     #[test]
     fn full_token_leaves_room_for_other_people() {
-        let token = Some(Hash::ZERO);
+        let payer = Payer::Token(Hash::ZERO);
         let mut retention = Retention::default();
         retention.sweep(
             vec![Retained {
-                token,
+                payer,
                 size: TOKEN_NEEDED_MAX,
                 ..task(0, true)
             }],
             ONE,
             TimeMs(0),
         );
-        assert_eq!(retention.admit(token, ONE).unwrap_err().holder, "token");
-        retention.admit(Some(Hash::of(b"other")), ONE).unwrap();
-        retention.admit(None, ONE).unwrap();
+        assert_eq!(retention.admit(payer, ONE).unwrap_err().holder, "token");
+        retention
+            .admit(Payer::Token(Hash::of(b"other")), ONE)
+            .unwrap();
+        retention.admit(Payer::NodeAccount, ONE).unwrap();
     }
 
     #[test]
@@ -450,10 +452,10 @@ mod tests {
         let mut retention = Retention::default();
         retention.sweep(Vec::new(), ONE, TimeMs(0));
         for _ in 0..SWEEP_AFTER.tasks {
-            assert!(!retention.is_sweep_due(None, ONE, TimeMs(0)));
-            retention.admit(None, ONE).unwrap();
+            assert!(!retention.is_sweep_due(Payer::NodeAccount, ONE, TimeMs(0)));
+            retention.admit(Payer::NodeAccount, ONE).unwrap();
         }
-        assert!(retention.is_sweep_due(None, ONE, TimeMs(0)));
+        assert!(retention.is_sweep_due(Payer::NodeAccount, ONE, TimeMs(0)));
     }
 
     #[test]
@@ -467,10 +469,10 @@ mod tests {
             ..task(0, true)
         };
         assert_eq!(retention.sweep(vec![large], ONE, TimeMs(0)), []);
-        retention.admit(None, ONE).unwrap_err();
-        assert!(!retention.is_sweep_due(None, ONE, TimeMs(1)));
+        retention.admit(Payer::NodeAccount, ONE).unwrap_err();
+        assert!(!retention.is_sweep_due(Payer::NodeAccount, ONE, TimeMs(1)));
         let later = TimeMs(FULL_SWEEP_AFTER_MS);
-        assert!(retention.is_sweep_due(None, ONE, later));
+        assert!(retention.is_sweep_due(Payer::NodeAccount, ONE, later));
         retention.sweep(
             vec![Retained {
                 is_needed: false,
@@ -479,7 +481,7 @@ mod tests {
             ONE,
             later,
         );
-        retention.admit(None, ONE).unwrap();
+        retention.admit(Payer::NodeAccount, ONE).unwrap();
     }
 
     #[test]
@@ -487,10 +489,12 @@ mod tests {
         let mut retention = Retention::default();
         let admitted = [1, 2, 3, 4].map(|token| {
             retention
-                .admit(Some(Hash([token; 32])), TOKEN_NEEDED_MAX)
+                .admit(Payer::Token(Hash([token; 32])), TOKEN_NEEDED_MAX)
                 .is_ok()
         });
         assert_eq!(admitted, [true, true, true, false]);
-        retention.admit(None, TOKEN_NEEDED_MAX).unwrap();
+        retention
+            .admit(Payer::NodeAccount, TOKEN_NEEDED_MAX)
+            .unwrap();
     }
 }

@@ -207,10 +207,6 @@ pub struct TaskOptions {
     /// node sets this when an agent makes a call for a job.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub callers: Vec<AgentId>,
-    /// Gives up the owner's right to call tools and agents with `--allow owner`. The node sets this
-    /// for a login. The task of a token never has that right.
-    #[serde(skip_serializing_if = "std::ops::Not::not")]
-    pub is_delegated: bool,
 }
 
 /// How many parts the requester's node runs again before it pays.

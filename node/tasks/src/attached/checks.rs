@@ -8,6 +8,7 @@ use mesh30k_ledger::types::{AgentId, Hash, TimeMs};
 use mesh30k_runtime::clock::{monotonic_us, wall_ms};
 use mesh30k_runtime::supervise::spawn_blocking;
 use mesh30k_tasks_core::attached::{Done, Offer, OfferKind, WorkError};
+use mesh30k_tasks_core::caller::Caller;
 use mesh30k_tasks_core::checks::{AgentCheck, Check, Checks, NoReply, Output, Verdict};
 use mesh30k_types::agent_name::AgentName;
 use mesh30k_types::failure::Failure;
@@ -35,9 +36,9 @@ pub struct RequesterChecks {
 
 impl RequesterChecks {
     /// Compiles the checks. A token waits until their memory is free.
-    async fn new(rules: Vec<Check>, is_delegated: bool) -> Result<Self, Failure> {
+    async fn new(rules: Vec<Check>, caller: Caller) -> Result<Self, Failure> {
         let checks = compile(rules).await?;
-        if !is_delegated {
+        if caller.has_owner_rights() {
             return Ok(Self {
                 checks,
                 _memory: None,
@@ -76,7 +77,7 @@ pub struct JobChecks {
 }
 
 impl Attached {
-    /// Validates a requester's checks. `is_delegated` is false for the node's owner.
+    /// Validates a requester's checks.
     ///
     /// # Errors
     /// Explains which check is invalid, or which checking agent is not attached to this node or
@@ -84,16 +85,16 @@ impl Attached {
     pub async fn compile_checks(
         &self,
         rules: Vec<Check>,
-        is_delegated: bool,
+        caller: Caller,
     ) -> Result<RequesterChecks, Failure> {
-        let compiled = RequesterChecks::new(rules, is_delegated).await?;
+        let compiled = RequesterChecks::new(rules, caller).await?;
         let checks = &compiled.checks;
         if let Some(name) = checks.agents().find(|name| self.present(*name).is_none()) {
             return Err(Failure::invalid(format!(
                 "the checking agent {name} is not attached to this node; see `mesh30k agent list`"
             )));
         }
-        if is_delegated {
+        if !caller.has_owner_rights() {
             for row in self
                 .rows()
                 .iter()
@@ -272,15 +273,16 @@ mod tests {
         let schema = json!({ "allOf": vec![json!({ "pattern": "a" }); 63] });
         let rules: Vec<Check> =
             serde_json::from_value(json!([{ "flag": { "schema": schema } }])).unwrap();
-        let request = |is_delegated| RequesterChecks::new(rules.clone(), is_delegated);
-        let held = try_join_all([true; 4].map(request)).await.unwrap();
-        let waiting = spawn("waiting-request", request(true));
+        let token = Caller::Token(Hash::ZERO);
+        let request = |caller| RequesterChecks::new(rules.clone(), caller);
+        let held = try_join_all([token; 4].map(request)).await.unwrap();
+        let waiting = spawn("waiting-request", request(token));
         // A waiting request takes the permits that are left.
         while TOKEN_MEMORY.available_permits() > 0 {
             assert!(!waiting.is_finished());
             tokio::task::yield_now().await;
         }
-        request(false).await.unwrap();
+        request(Caller::Owner).await.unwrap();
         assert!(!waiting.is_finished());
         drop(held);
         waiting.await.unwrap().unwrap();

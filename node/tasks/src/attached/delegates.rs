@@ -1,5 +1,5 @@
-//! Access control for delegates: the tokens, logins and agents that use a node's account but are
-//! not its owner.
+//! Access control for delegates: the tokens, logins, agents and jobs that use a node's account but
+//! are not its owner.
 
 use mesh30k_api::agents::AttachedRow;
 use mesh30k_ledger::types::{AccountId, AgentId};
@@ -21,15 +21,15 @@ pub fn check_delegate(agent: &AttachedRow, account: &AccountId) -> Result<(), Fa
     }
     if !agent.allow.allows_delegates_of(account) {
         return Err(Failure::forbidden(format!(
-            "agent {name} does not allow calls from tokens, logins or other agents; its owner can \
-             attach it with --allow {account}"
+            "agent {name} does not allow calls from tokens, logins, jobs or other agents; its \
+             owner can attach it with --allow {account}"
         )));
     }
     Ok(())
 }
 
 impl Attached {
-    /// Returns the agents that this node's tokens, logins and agents may not call.
+    /// Returns the agents that this node's tokens, logins, agents and jobs may not call.
     pub fn closed_to_delegates(&self) -> Vec<AgentId> {
         let closed = self
             .rows()

@@ -18,6 +18,7 @@ use mesh30k_runtime::private_file::FileError;
 use mesh30k_tasks_core::attached::{INPUT_BYTES_MAX, LeaseId, Offer, Tool, Usage, WorkError};
 use mesh30k_tasks_core::models::REQUEST_BYTES_MAX;
 use mesh30k_tokens::{TokenId, id_of};
+use mesh30k_types::agent_name::AgentName;
 use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::{mpsc, watch};
 use tokio::time::timeout;
@@ -443,6 +444,13 @@ impl Attached {
     /// Returns the agent that `token` authenticates, or the first agent of its group.
     pub fn agent_of(&self, token: &str) -> Option<AgentId> {
         self.with_token(id_of(token), |it| it.registration.agent)
+    }
+
+    /// Like [`Self::agent_of`], with the agent's name.
+    pub fn named_agent_of(&self, token: &str) -> Option<(AgentId, AgentName)> {
+        self.with_token(id_of(token), |it| {
+            (it.registration.agent, it.registration.declared.name)
+        })
     }
 
     /// Returns the status of an attached agent.

@@ -3,6 +3,7 @@
 
 use mesh30k_ledger::types::Purpose;
 use mesh30k_native::Confinement;
+use mesh30k_tasks_core::caller::Caller;
 use mesh30k_tasks_core::order::Work;
 use mesh30k_tasks_core::person::Person;
 use mesh30k_tasks_core::record::Submission;
@@ -39,7 +40,7 @@ impl Executor {
         work: &Work,
     ) -> Result<Origin, Failure> {
         let token = submission.token_name;
-        let is_login = submission.is_delegated() && submission.token.is_none();
+        let is_login = submission.submitter == Caller::Login;
         let is_foreign = self.is_foreign(Person {
             node: self.services.me(),
             token,

@@ -8,9 +8,9 @@ use std::sync::Arc;
 
 use mesh30k_api::tasks::{CancelRequest, PartRow, PartStatus, TaskFilter, TaskPage};
 use mesh30k_ledger::types::{Hash, TimeMs};
+use mesh30k_tasks_core::caller::{Caller, Payer};
 use mesh30k_tasks_core::models::CallRecord;
 use mesh30k_tasks_core::status::{TaskState, TaskStatus, TimelineEntry};
-use mesh30k_tokens::TokenId;
 
 use self::call_log::CallLog;
 use crate::requester::{DamagedTask, Task, TaskError, Tasks};
@@ -23,8 +23,7 @@ pub(crate) const ALL_IDS: RangeInclusive<Hash> = Hash::ZERO..=Hash([u8::MAX; 32]
 pub struct History {
     pub(crate) tasks: Arc<Tasks>,
     pub(crate) calls: CallLog,
-    /// The client's spending token, or `None` for the node's owner.
-    pub(crate) viewer: Option<TokenId>,
+    pub(crate) viewer: Caller,
 }
 
 /// Orders the entries: by time, then by sequence number, then by id.
@@ -78,7 +77,7 @@ impl History {
     /// write anywhere.
     pub fn status_of_task(&self, task: &Task) -> TaskStatus {
         let mut status = task.status();
-        if task.token() != self.viewer {
+        if !self.viewer.is_same_person(task.submitter()) {
             status.output_dir = None;
             status.work_dir = None;
         }
@@ -151,7 +150,7 @@ impl History {
         let mut newest = BTreeMap::new();
         for entry in self.within(&ALL_IDS) {
             let position = entry.position();
-            let is_own = entry.token() == self.viewer;
+            let is_own = self.viewer.is_same_person(entry.submitter());
             let status = self.status_of(entry);
             if !filter.matches(&status, is_own) {
                 continue;
@@ -178,7 +177,9 @@ impl History {
             CancelRequest::Filter(filter) => filter,
         };
         let matching = |entry| match entry {
-            Entry::Task(task) if filter.matches(&task.status(), task.token() == self.viewer) => {
+            Entry::Task(task)
+                if filter.matches(&task.status(), self.viewer.is_same_person(task.submitter())) =>
+            {
                 Some(task)
             }
             _ => None,
@@ -207,9 +208,11 @@ impl History {
             )));
         }
         matches.pop().ok_or_else(|| {
-            TaskError::NotFound(match self.viewer {
-                Some(_) => format!("this token has no task with the id `{prefix}`"),
-                None => format!("this node has no task {prefix}; see `mesh30k task list`"),
+            TaskError::NotFound(match self.viewer.payer() {
+                Payer::Token(_) => format!("this token has no task with the id `{prefix}`"),
+                Payer::NodeAccount => {
+                    format!("this node has no task {prefix}; see `mesh30k task list`")
+                }
             })
         })
     }
@@ -230,11 +233,11 @@ impl History {
             .into_iter()
             .map(Box::new)
             .map(Entry::ModelCall);
-        let is_visible = |entry: &Entry| self.viewer.is_none() || entry.token() == self.viewer;
+
         tasks
             .chain(damaged)
             .chain(calls)
-            .filter(is_visible)
+            .filter(|entry| self.viewer.may_see(entry.submitter()))
             .collect()
     }
 
@@ -260,11 +263,11 @@ impl Entry {
         }
     }
 
-    fn token(&self) -> Option<TokenId> {
+    fn submitter(&self) -> Caller {
         match self {
-            Self::Task(task) => task.token(),
-            Self::Damaged(task) => task.token,
-            Self::ModelCall(call) => call.token,
+            Self::Task(task) => task.submitter(),
+            Self::Damaged(task) => task.submitter,
+            Self::ModelCall(call) => call.caller,
         }
     }
 }

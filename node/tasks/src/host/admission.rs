@@ -344,7 +344,7 @@ impl Host {
             || Failure::absent(format!("{} is no longer attached at this price", call.name));
         let row = row.ok_or_else(absent)?;
         self.check_caller(call.agent, call.name, caller)?;
-        if order.chain.is_delegated {
+        if !order.chain.caller.has_owner_rights() {
             // A requester would send a forbidden order again.
             check_delegate(&row, &caller).map_err(|refusal| Failure::declined(refusal.detail))?;
         }

@@ -11,6 +11,7 @@ use mesh30k_ledger::features::carbon::counted_energy_mj;
 use mesh30k_ledger::features::escrow::{EnergyMethod, TaskReceipt};
 use mesh30k_ledger::query;
 use mesh30k_ledger::types::{Hash, NodeId, SpanMs, Uftns, plain_line};
+use mesh30k_tasks_core::caller::Payer;
 use mesh30k_tasks_core::driver::{self, AttemptError, AttemptSpec};
 use mesh30k_tasks_core::order::Work;
 use mesh30k_tasks_core::record::{Accepted, Event};
@@ -66,12 +67,8 @@ pub(super) struct Attempt {
 impl Attempt {
     pub(super) async fn run(self) -> Result<Obtained, AttemptError> {
         let context = &self.funding.context;
-        if let Some((token, _)) = self
-            .funding
-            .task
-            .submission()
-            .token
-            .filter(|_| self.spec.ordered_at.is_none())
+        if let Payer::Token(token) = self.funding.task.submission().submitter.payer()
+            && self.spec.ordered_at.is_none()
         {
             context
                 .uploads

@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use mesh30k_blobs::{BlobError, Lease, Ticket};
 use mesh30k_ledger::types::plain_line;
+use mesh30k_tasks_core::caller::Payer;
 use mesh30k_tasks_core::driver::AttemptError;
 use mesh30k_tasks_core::record::Event;
 use mesh30k_tasks_core::run::Phase;
@@ -168,8 +169,8 @@ impl Copier<'_> {
         let Funding { context, task } = self.attempt.funding.clone();
         let host = self.attempt.host();
         let me = context.services.me();
-        let token = task.submission().token.map(|(token, _)| token);
-        if let Some(token) = token {
+        let payer = task.submission().submitter.payer();
+        if let Payer::Token(token) = payer {
             context.uploads.check_outputs(token)?;
         }
         if ticket.owner != host {
@@ -194,7 +195,7 @@ impl Copier<'_> {
             let _adopted = fetched.iter().map(own).collect::<Result<Vec<_>, _>>()?;
             let (_, leases) = blobs.tree(me, &checkpoint.tree)?;
             blobs.sync_all(&leases)?;
-            if let Some(token) = token {
+            if let Payer::Token(token) = payer {
                 for lease in &leases {
                     context.uploads.count_output(token, lease.blob());
                 }

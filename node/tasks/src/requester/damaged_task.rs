@@ -2,8 +2,8 @@
 
 use mesh30k_ledger::types::{AccountId, Hash, TimeMs};
 use mesh30k_store::{Store, StoreError};
+use mesh30k_tasks_core::caller::Caller;
 use mesh30k_tasks_core::status::{TaskState, TaskStatus};
-use mesh30k_tokens::TokenId;
 use mesh30k_types::failure::Failure;
 
 use super::error::TaskError;
@@ -13,7 +13,7 @@ use super::journal::TaskJournal;
 #[derive(Clone)]
 pub(crate) struct DamagedTask {
     pub(crate) status: TaskStatus,
-    pub(crate) token: Option<TokenId>,
+    pub(crate) submitter: Caller,
     reason: String,
 }
 
@@ -40,7 +40,7 @@ impl DamagedTask {
         let Ok(submission) = TaskJournal::read_submission(store, id) else {
             return Self {
                 status,
-                token: None,
+                submitter: Caller::Owner,
                 reason,
             };
         };
@@ -49,7 +49,7 @@ impl DamagedTask {
         status.payer = submission.payer;
         Self {
             status,
-            token: submission.token.map(|(token, _)| token),
+            submitter: submission.submitter,
             reason,
         }
     }

@@ -13,6 +13,7 @@ use std::sync::Arc;
 use futures::stream::{FuturesUnordered, TryStreamExt as _};
 use mesh30k_blobs::{Lease, Protection};
 use mesh30k_ledger::types::Hash;
+use mesh30k_tasks_core::caller::Payer;
 use mesh30k_tasks_core::inheritance::{WrittenFiles, merge};
 use mesh30k_tasks_core::record::{Event, Inherited, Submission, TaskRecord};
 use mesh30k_tasks_core::status::TaskState;
@@ -54,9 +55,8 @@ pub(super) fn find(
     submission: &Submission,
     tasks: &BTreeMap<Hash, Task>,
 ) -> Result<Vec<Task>, TaskError> {
-    let submitter = |it: &Submission| (it.token.map(|(token, _)| token), it.is_delegated());
     let find = |id: &Hash| match tasks.get(id) {
-        Some(task) if submitter(&task.submission()) == submitter(submission) => Ok(task.clone()),
+        Some(task) if task.submitter() == submission.submitter => Ok(task.clone()),
         _ => Err(TaskError::NotFound(format!(
             "--after names {}, which is not one of your tasks on this node; see \
              `mesh30k task list`",
@@ -169,7 +169,7 @@ async fn inherit(
         }
         let listing = blobs.put(me, &tree.to_bytes())?;
         let (_, leases) = blobs.tree(me, &listing.blob())?;
-        if let Some((token, _)) = task.submission().token {
+        if let Payer::Token(token) = task.submission().submitter.payer() {
             context
                 .uploads
                 .admit(token, &leases.iter().map(Lease::blob).collect())?;

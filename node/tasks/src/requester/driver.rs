@@ -69,7 +69,7 @@ pub(super) async fn drive(funding: Funding, mut admission: Admission, mut turn: 
         read_listings(
             &funding.context,
             &submission.spec,
-            submission.token.is_some(),
+            submission.submitter,
             keep,
         )
         .await;

@@ -6,6 +6,7 @@ use mesh30k_ledger::state::StateError;
 use mesh30k_ledger::types::AgentId;
 use mesh30k_membership_core::registry::Breadth;
 use mesh30k_tasks_core::backlog::Weight;
+use mesh30k_tasks_core::caller::Caller;
 use mesh30k_tasks_core::group::GROUP_PARTS_MAX;
 use mesh30k_tasks_core::placement::{PlacementRequest, matching};
 use mesh30k_tasks_core::schedule::CandidateId;
@@ -29,7 +30,7 @@ pub(super) async fn expand(
     spec: &mut TaskSpec,
     agents: Option<AgentQuery>,
     skipped_agents: &BTreeSet<AgentId>,
-    is_owner: bool,
+    caller: Caller,
 ) -> Result<Vec<CandidateId>, TaskError> {
     let Some(template) = spec.parts.first().filter(|_| spec.options.all).cloned() else {
         return Ok(Vec::new());
@@ -54,7 +55,7 @@ pub(super) async fn expand(
             "--all matches nobody; remove --host, --local or --remote".to_owned(),
         ));
     }
-    check_copies(&template, places.len(), is_owner)?;
+    check_copies(&template, places.len(), caller)?;
     let mut taken = BTreeSet::new();
     spec.parts.clear();
     for (place, agent_name) in &places {
@@ -77,14 +78,14 @@ pub(super) async fn expand(
 }
 
 /// Checks that a task may have `count` copies of `template`.
-fn check_copies(template: &PartSpec, count: usize, is_owner: bool) -> Result<(), TaskError> {
+fn check_copies(template: &PartSpec, count: usize, caller: Caller) -> Result<(), TaskError> {
     if count > GROUP_PARTS_MAX {
         return Err(TaskError::Invalid(SpecError::GroupParts(count).to_string()));
     }
     let mib = Weight::part_bytes(template)
         .saturating_mul(count)
         .div_ceil(1 << 20);
-    if !is_owner && mib > COPIES_MIB_MAX {
+    if !caller.has_owner_rights() && mib > COPIES_MIB_MAX {
         return Err(TaskError::Invalid(format!(
             "--all would copy the part's arguments and mounts {count} times, which takes {mib} \
              MiB, but the limit is {COPIES_MIB_MAX} MiB; pass the data as input, or choose fewer \
@@ -159,7 +160,7 @@ mod tests {
 
     #[test]
     fn copies_are_limited_by_count_and_memory() {
-        let fits = |arg_bytes: usize, count: usize, is_owner: bool| {
+        let fits = |arg_bytes: usize, count: usize, caller: Caller| {
             let args = vec!["a".repeat(arg_bytes)];
             let part = PartSpec {
                 name: String::new(),
@@ -167,11 +168,11 @@ mod tests {
                 args,
                 mounts: Vec::new(),
             };
-            check_copies(&part, count, is_owner).is_ok()
+            check_copies(&part, count, caller).is_ok()
         };
-        assert!(fits(8_000, GROUP_PARTS_MAX, false));
-        assert!(!fits(1, GROUP_PARTS_MAX + 1, true));
-        assert!(!fits(800_000, 100, false));
-        assert!(fits(800_000, 100, true));
+        assert!(fits(8_000, GROUP_PARTS_MAX, Caller::Login));
+        assert!(!fits(1, GROUP_PARTS_MAX + 1, Caller::Owner));
+        assert!(!fits(800_000, 100, Caller::Login));
+        assert!(fits(800_000, 100, Caller::Owner));
     }
 }

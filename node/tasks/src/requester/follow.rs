@@ -193,7 +193,7 @@ impl Attempt {
         let context = &self.funding.context;
         let submission = &self.funding.task.submission();
         // The agent may have been attached again with another allowlist since the survey.
-        if submission.is_delegated()
+        if !submission.submitter.has_owner_rights()
             && let Some(row) = self
                 .spec
                 .target

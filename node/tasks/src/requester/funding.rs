@@ -1,4 +1,4 @@
-//! Finds escrow slots for a task's parts, and settles the task. The [`Payer`] makes the
+//! Finds escrow slots for a task's parts, and settles the task. The [`EscrowPayer`] makes the
 //! transactions.
 
 use std::sync::Arc;
@@ -11,9 +11,10 @@ use mesh30k_ledger::query;
 use mesh30k_ledger::rejection::HOW_TO_GET_FUNDS;
 use mesh30k_ledger::types::Uftns;
 use mesh30k_runtime::supervise::spawn;
+use mesh30k_tasks_core::caller::Payer;
 use mesh30k_tasks_core::funds::{ESCROW_MS, EscrowSize, LateOpening, Need, Step};
 use mesh30k_tasks_core::order::Slot;
-use mesh30k_tasks_core::payer::Payer;
+use mesh30k_tasks_core::payer::EscrowPayer;
 use mesh30k_tasks_core::record::Event;
 use mesh30k_tokens::TokenId;
 use mesh30k_types::failure::Failure;
@@ -98,8 +99,8 @@ impl Funding {
                 tracing::warn!(part, %error, "cannot tell whether a part was paid; the bill may be too low");
             }
         }
-        if let Some((token, advance)) = self.task.submission().token
-            && !advance.is_zero()
+        if let Payer::Token(token) = self.task.submission().submitter.payer()
+            && !self.task.submission().advance.is_zero()
         {
             let bill = self.task.record().bill();
             return self
@@ -136,7 +137,7 @@ impl Funding {
             .record()
             .parts()
             .get(part as usize)
-            .and_then(|state| Payer::release(part, state, now()));
+            .and_then(|state| EscrowPayer::release(part, state, now()));
         let Some(payer) = payer else { return Ok(()) };
         if self.task.journal.has_lost_records() {
             // Another slot may have paid for the part. With its escrow closed, the payer only looks
@@ -156,7 +157,7 @@ impl Funding {
         join_all(
             escrows
                 .into_iter()
-                .map(|(id, signed_at)| self.drive(Payer::cancel(id, signed_at))),
+                .map(|(id, signed_at)| self.drive(EscrowPayer::cancel(id, signed_at))),
         )
         .await;
     }
@@ -210,7 +211,7 @@ impl Funding {
         if let Some(opening) = opened_late {
             match opening {
                 LateOpening::Adopt(id) => self.task.log(Event::EscrowOpened { id }),
-                LateOpening::Cancel(id) => self.drive(Payer::try_cancel(id, now())).await?,
+                LateOpening::Cancel(id) => self.drive(EscrowPayer::try_cancel(id, now())).await?,
             }
             return Ok(None);
         }
@@ -250,7 +251,7 @@ impl Funding {
                 }));
             }
             Step::Open(size) => self.open(size).await?,
-            Step::Close(id) => self.drive(Payer::try_cancel(id, now())).await?,
+            Step::Close(id) => self.drive(EscrowPayer::try_cancel(id, now())).await?,
             // The other parts keep their slots until this one is ready.
             Step::Wait if self.task.record().is_gathering() => {
                 return Err(Failure::budget(format!(
@@ -309,12 +310,12 @@ impl Funding {
                 .purpose
                 .unwrap_or_default(),
         };
-        self.drive(Payer::open(open))
+        self.drive(EscrowPayer::open(open))
             .await
             .map_err(|failure| failure.context("cannot open an escrow"))
     }
 
-    async fn drive(&self, payer: Payer) -> Result<(), Failure> {
+    async fn drive(&self, payer: EscrowPayer) -> Result<(), Failure> {
         drive(payer, &self.context.services, &*self.task)
             .await
             .map(drop)

@@ -221,6 +221,7 @@ fn read(store: &Store, id: Hash) -> LogReader {
 #[cfg(test)]
 pub(super) mod tests {
     use mesh30k_ledger::types::{AccountId, NodeId, Uftns};
+    use mesh30k_tasks_core::caller::Caller;
     use mesh30k_tasks_core::spec::{AgentQuery, Program, TaskOptions, TaskSpec};
 
     use super::*;
@@ -251,7 +252,8 @@ pub(super) mod tests {
             listing: None,
             rate_max: limit,
             max_cost: limit,
-            token: Some((Hash::of(b"ana"), limit)),
+            submitter: Caller::Token(Hash::of(b"ana")),
+            advance: limit,
             token_name: None,
         }
     }
@@ -362,14 +364,14 @@ pub(super) mod tests {
                 TimeMs(9),
             );
             assert!(task.refusal().to_string().contains("may be paid already"));
-            (task.status.created, task.token)
+            (task.status.created, task.submitter)
         };
         harm(&store, 1, |_| None);
-        assert_eq!(listed(), (at, Some(Hash::of(b"ana"))));
+        assert_eq!(listed(), (at, Caller::Token(Hash::of(b"ana"))));
         harm(&store, 0, |_| None);
         assert_eq!(
             listed(),
-            (TimeMs(9), None),
+            (TimeMs(9), Caller::Owner),
             "only the owner sees a task whose token is unknown"
         );
         let staged = TaskJournal::stage(&store, &mut Batch::default(), &mut submission);

@@ -12,6 +12,7 @@ use mesh30k_api::tasks::{LogChunk, LogSource, PartTails, StoppedLog, StoppedLogs
 use mesh30k_blobs::Lease;
 use mesh30k_ledger::types::NodeId;
 use mesh30k_native::TAIL_BYTES_MAX;
+use mesh30k_tasks_core::caller::Caller;
 use mesh30k_tasks_core::order::RunId;
 use mesh30k_tasks_core::record::PlacedRun;
 use mesh30k_tasks_core::spec::Program;
@@ -51,11 +52,11 @@ impl Queues {
         }
     }
 
-    const fn of(&self, is_delegated: bool) -> &Semaphore {
-        if is_delegated {
-            &self.delegated
-        } else {
+    const fn of(&self, submitter: Caller) -> &Semaphore {
+        if submitter.has_owner_rights() {
             &self.owner
+        } else {
+            &self.delegated
         }
     }
 }
@@ -182,7 +183,7 @@ impl Task {
         let requests = by_host
             .into_iter()
             .map(|(host, runs)| self.stopped_on(host, runs.into_iter().collect()));
-        for (logs, failure) in in_turn(self.is_delegated(), join_all(requests)).await {
+        for (logs, failure) in in_turn(self.submitter(), join_all(requests)).await {
             answer.logs.extend(logs);
             answer
                 .unavailable
@@ -286,8 +287,8 @@ fn too_long(host: NodeId) -> Failure {
 }
 
 /// Runs a `read` of stopped attempts' logs once its queue has room.
-async fn in_turn<T>(is_delegated: bool, read: impl Future<Output = T>) -> T {
-    let _permit = STOPPED_READS.of(is_delegated).acquire().await.ok();
+async fn in_turn<T>(submitter: Caller, read: impl Future<Output = T>) -> T {
+    let _permit = STOPPED_READS.of(submitter).acquire().await.ok();
     read.await
 }
 
@@ -349,17 +350,20 @@ mod tests {
     #[test]
     fn sleeping_host_delays_the_stopped_logs_of_tokens_but_not_of_the_owner() {
         let mut stalled: Vec<_> = (0..16)
-            .map(|_| Box::pin(in_turn(true, pending::<()>())))
+            .map(|_| Box::pin(in_turn(Caller::Login, pending::<()>())))
             .collect();
         assert!(
             stalled
                 .iter_mut()
                 .all(|read| read.as_mut().now_or_never().is_none())
         );
-        let starts = |is_delegated| in_turn(is_delegated, ready(())).now_or_never().is_some();
-        assert!(!starts(true), "tokens have 17 reads of 8 MiB in progress");
-        assert!(starts(false), "the owner waits for tokens");
+        let starts = |submitter| in_turn(submitter, ready(())).now_or_never().is_some();
+        assert!(
+            !starts(Caller::Login),
+            "tokens have 17 reads of 8 MiB in progress"
+        );
+        assert!(starts(Caller::Owner), "the owner waits for tokens");
         stalled.truncate(15);
-        assert!(starts(true));
+        assert!(starts(Caller::Login));
     }
 }

@@ -4,16 +4,16 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use mesh30k_ledger::types::{AgentId, NodeId, Uftns};
+use mesh30k_tasks_core::caller::Caller;
 use mesh30k_tasks_core::spec::TaskSpec;
-use mesh30k_tokens::TokenId;
 
 /// What [`crate::TaskHandle::submit`] needs to start a task.
 #[derive(Clone)]
 pub struct NewTask {
     pub spec: TaskSpec,
-    /// The spending token that pays, or `None` for the node's owner. The token is charged the
-    /// task's spending limit, and the task refunds the rest.
-    pub token: Option<TokenId>,
+    /// If a token pays for it, that is charged the task's spending limit, and the task refunds the
+    /// rest.
+    pub submitter: Caller,
     /// The contents of the blobs that `spec` names and that are not in the blob store yet.
     pub inline_inputs: Arc<[Vec<u8>]>,
     /// Whether the task runs on this node, where work is free, if the token or the node's account
@@ -25,11 +25,11 @@ pub struct NewTask {
 }
 
 impl NewTask {
-    /// Returns a task of the node's owner, whose inputs are already in the blob store.
-    pub fn of_owner(spec: TaskSpec) -> Self {
+    /// Returns a task whose inputs are already in the blob store.
+    pub fn new(spec: TaskSpec, submitter: Caller) -> Self {
         Self {
             spec,
-            token: None,
+            submitter,
             inline_inputs: Arc::default(),
             has_free_fallback: false,
             skipped_agents: BTreeSet::new(),

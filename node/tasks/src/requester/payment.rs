@@ -12,6 +12,7 @@ use mesh30k_ledger::types::{AgentId, Hash, TxId};
 use mesh30k_membership_core::conflict::{Observation, Suspicion};
 use mesh30k_runtime::clock::monotonic;
 use mesh30k_runtime::supervise::spawn;
+use mesh30k_tasks_core::caller::Payer;
 use mesh30k_tasks_core::order::Work;
 use mesh30k_tasks_core::payer::LedgerView;
 use mesh30k_tasks_core::record::{Accepted, Event, PartState, Settlement};
@@ -445,7 +446,7 @@ impl Funding {
     /// Protects an output from eviction until a client reads it, and counts it against the storage
     /// of its token.
     pub(super) fn keep_output(&self, part: u32, output: Lease) {
-        if let Some((token, _)) = self.task.submission().token {
+        if let Payer::Token(token) = self.task.submission().submitter.payer() {
             self.context.uploads.count_output(token, output.blob());
         }
         self.task.outputs().insert(part, output);

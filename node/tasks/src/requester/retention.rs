@@ -7,10 +7,10 @@ use mesh30k_blobs::Blobs;
 use mesh30k_ledger::types::{Hash, TimeMs};
 use mesh30k_runtime::clock::{is_settled_for, monotonic};
 use mesh30k_runtime::supervise::spawn;
+use mesh30k_tasks_core::caller::Caller;
 use mesh30k_tasks_core::retention::{
     ExpiryClock, RECENT_MS, Retained, Retention, Size, is_needed, is_recent_failure,
 };
-use mesh30k_tokens::TokenId;
 use parking_lot::{Mutex, MutexGuard};
 
 use super::error::TaskError;
@@ -41,29 +41,28 @@ impl RetainedTasks {
     /// must be kept.
     pub(super) async fn make_room(
         self: &Arc<Self>,
-        token: Option<TokenId>,
-        is_owner: bool,
+        submitter: Caller,
         size: Size,
     ) -> Result<(), TaskError> {
         let mut retention = self.retention.lock().await;
-        if retention.is_sweep_due(token, size, monotonic()) {
+        if retention.is_sweep_due(submitter.payer(), size, monotonic()) {
             let tasks: Vec<_> = self.lock().values().cloned().collect();
             let retained = blocking(move || {
                 let clock = ExpiryClock::new(tasks.iter().map(Task::submission), expiry_time());
                 let describe = |task: &Task| {
                     (
                         expire(&task.0.task, clock.time_for(&task.submission())),
-                        task.is_delegated(),
+                        task.submitter(),
                     )
                 };
                 tasks.iter().map(describe).collect()
             });
-            let forgotten = sweep(&mut retention, retained.await, is_owner, size, monotonic());
+            let forgotten = sweep(&mut retention, retained.await, submitter, size, monotonic());
             // Each deletion reads its journal, and there may be thousands.
             spawn("task-retention", Arc::clone(self).forget(forgotten));
         }
         retention
-            .admit(token, size)
+            .admit(submitter.payer(), size)
             .map_err(|full| TaskError::Unavailable(full.to_string()))
     }
 
@@ -87,29 +86,34 @@ impl RetainedTasks {
     }
 }
 
-/// Returns the tasks to forget. Each of `tasks` comes with whether it is delegated. Delegated tasks
-/// have a history of their own, so that they cannot evict the owner's. `is_owner` tells which
-/// history must leave room for the `new` task.
+/// Returns the tasks to forget. Each of `tasks` comes with its submitter. Those without the owner's
+/// rights have a history of their own, so that they cannot evict the owner's. The history of
+/// `caller` must leave room for the `new` task.
 fn sweep(
     retention: &mut Retention,
-    tasks: Vec<(Retained, bool)>,
-    is_owner: bool,
+    tasks: Vec<(Retained, Caller)>,
+    caller: Caller,
     new: Size,
     now: TimeMs,
 ) -> Vec<Hash> {
     let mut delegated = Vec::new();
     let mut others = Vec::new();
-    for (task, is_delegated) in tasks {
+    for (task, submitter) in tasks {
         // `retention` must count all needed tasks, because it admits the new ones.
-        if is_delegated && !task.is_needed {
+        if !submitter.has_owner_rights() && !task.is_needed {
             delegated.push(task);
         } else {
             others.push(task);
         }
     }
-    let room = |is_submitter: bool| if is_submitter { new } else { Size::default() };
-    let mut forgotten = retention.sweep(others, room(is_owner), now);
-    forgotten.extend(Retention::default().sweep(delegated, room(!is_owner), now));
+
+    let (own_room, delegated_room) = if caller.has_owner_rights() {
+        (new, Size::default())
+    } else {
+        (Size::default(), new)
+    };
+    let mut forgotten = retention.sweep(others, own_room, now);
+    forgotten.extend(Retention::default().sweep(delegated, delegated_room, now));
     forgotten
 }
 
@@ -177,10 +181,19 @@ mod tests {
         };
         // Only the oldest task is the owner's.
         let tasks = (0..=1_000)
-            .map(|ended_ms| (finished(ended_ms), ended_ms > 0))
+            .map(|ended_ms| match ended_ms {
+                0 => (finished(0), Caller::Owner),
+                _ => (finished(ended_ms), Caller::Login),
+            })
             .collect();
         assert_eq!(
-            sweep(&mut Retention::default(), tasks, false, size, TimeMs(0)),
+            sweep(
+                &mut Retention::default(),
+                tasks,
+                Caller::Login,
+                size,
+                TimeMs(0)
+            ),
             [finished(1).id]
         );
     }

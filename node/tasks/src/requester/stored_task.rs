@@ -10,6 +10,7 @@ use mesh30k_ledger::types::{Hash, NodeId, Uftns};
 use mesh30k_runtime::clock::monotonic;
 use mesh30k_store::{Batch, Store, StoreError};
 use mesh30k_tasks_core::attached::CallChain;
+use mesh30k_tasks_core::caller::Payer;
 use mesh30k_tasks_core::payer::waiting_reason;
 use mesh30k_tasks_core::record::{Event, Submission, TaskRecord};
 use mesh30k_tasks_core::retention::Size;
@@ -166,7 +167,7 @@ impl StoredTask {
             callers: options.callers.clone(),
             at_most_once,
             must_not_queue: options.at_most_once,
-            is_delegated: self.submission().is_delegated(),
+            caller: self.submission().submitter.kind(),
         }
     }
 
@@ -425,9 +426,9 @@ fn create_journal(
     let id = submission.spec.id;
     let mut batch = Batch::default();
     let journal = TaskJournal::stage(store, &mut batch, submission).map_err(not_accepted)?;
-    let written = match submission.token {
-        Some((token, advance)) => tokens.charge_task(token, id, advance, batch),
-        None => store.write(batch).map_err(TokenError::Store),
+    let written = match submission.submitter.payer() {
+        Payer::Token(token) => tokens.charge_task(token, id, submission.advance, batch),
+        Payer::NodeAccount => store.write(batch).map_err(TokenError::Store),
     };
     match written {
         Ok(()) => {}
@@ -447,7 +448,7 @@ fn create_journal(
             id.short()
         )));
     }
-    if let Some((token, _)) = submission.token
+    if let Payer::Token(token) = submission.submitter.payer()
         && let Err(error) = tokens.settle_task(token, id, Uftns::ZERO)
     {
         tracing::warn!(task = %id.short(), %error, "cannot return the advance of a task that was not accepted");

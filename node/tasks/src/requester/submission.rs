@@ -18,6 +18,7 @@ use mesh30k_membership_core::agent_state::AgentState;
 use mesh30k_membership_core::registry::{Breadth, Query, Record, RegistryView, Search};
 use mesh30k_runtime::clock::monotonic;
 use mesh30k_sandbox::check_module_header;
+use mesh30k_tasks_core::caller::Caller;
 use mesh30k_tasks_core::placement::PlacementError;
 use mesh30k_tasks_core::record::Submission;
 use mesh30k_tasks_core::spec::{AgentQuery, MAX_COST_DEFAULT, Prefer, Program, TaskSpec, Verify};
@@ -66,13 +67,12 @@ struct Seller {
     price: Uftns,
 }
 
-/// Returns the submission of a task, without a token. `is_owner` is false if a token or a login
-/// submits it.
+/// Returns the submission of a task, without the name and the advance of its token.
 pub(super) async fn prepare(
     context: &Arc<Context>,
     mut spec: TaskSpec,
     skipped_agents: &BTreeSet<AgentId>,
-    is_owner: bool,
+    submitter: Caller,
 ) -> Result<Submission, TaskError> {
     complete_options(&mut spec, context.services.me(), context.services.kind())?;
     let services = &context.services;
@@ -128,8 +128,8 @@ pub(super) async fn prepare(
                 agents.owner = query.owner;
             }
             // A token or a login must not choose what a short name means for the node's owner.
-            let may_pin =
-                !services.kind().is_membership_closed() && (is_owner || query.owner.is_none());
+            let may_pin = !services.kind().is_membership_closed()
+                && (submitter.has_owner_rights() || query.owner.is_none());
             if may_pin {
                 context.pin(agents).await;
             }
@@ -141,7 +141,7 @@ pub(super) async fn prepare(
         .reader()
         .read(|state| find_listing(state, &payer, &spec.program, agents))?;
     let max_cost = options.max_cost_uftns.unwrap_or(MAX_COST_DEFAULT);
-    let pins = expand(context, &mut spec, agents, skipped_agents, is_owner).await?;
+    let pins = expand(context, &mut spec, agents, skipped_agents, submitter).await?;
     let submission = Submission {
         spec,
         pins,
@@ -153,7 +153,8 @@ pub(super) async fn prepare(
         rate_max: Uftns(rate_max),
         max_cost,
         sequence: 0,
-        token: None,
+        submitter,
+        advance: Uftns::ZERO,
         token_name: None,
     };
     context
@@ -255,10 +256,10 @@ pub(super) async fn store_inputs(
 pub(super) async fn read_listings<T: Send + 'static>(
     context: &Context,
     spec: &TaskSpec,
-    has_token: bool,
+    submitter: Caller,
     work: impl FnOnce() -> T + Send + 'static,
 ) -> T {
-    if !has_token && !spec.options.is_delegated {
+    if submitter.has_owner_rights() {
         return blocking(work).await;
     }
     let bytes = trees_of(spec)
@@ -271,12 +272,12 @@ pub(super) async fn read_listings<T: Send + 'static>(
 pub(super) async fn lease_inputs(
     context: &Context,
     spec: &TaskSpec,
-    has_token: bool,
+    submitter: Caller,
 ) -> Result<Vec<Lease>, TaskError> {
     let blobs = context.services.blobs.clone();
     let me = context.services.me();
     let (module, files, trees) = inputs_of(spec);
-    read_listings(context, spec, has_token, move || {
+    read_listings(context, spec, submitter, move || {
         lease_inputs_now(&blobs, me, module, files, trees)
     })
     .await
@@ -308,7 +309,7 @@ pub(super) async fn lease_remaining_inputs(
     let blobs = context.services.blobs.clone();
     let me = context.services.me();
     let (module, files, trees) = inputs_of(spec);
-    read_listings(context, spec, submission.token.is_some(), move || {
+    read_listings(context, spec, submission.submitter, move || {
         let mut leases: DistinctLeases =
             files.into_iter().chain(module).filter_map(|blob| blobs.get(me, &blob)).collect();
         for tree in trees {

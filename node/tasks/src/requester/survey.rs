@@ -383,7 +383,7 @@ impl Surveyor<'_> {
             if self.closes_cycle(survey, row.agent) {
                 continue;
             }
-            if self.submission.is_delegated()
+            if !self.submission.submitter.has_owner_rights()
                 && let Err(refusal) = check_delegate(&row, &row.owner)
             {
                 survey.obstacle = Some(refusal);

@@ -8,11 +8,11 @@ use mesh30k_blobs::Lease;
 use mesh30k_ledger::types::TimeMs;
 use mesh30k_runtime::supervise::spawn;
 use mesh30k_tasks_core::backlog::TaskKind;
+use mesh30k_tasks_core::caller::Caller;
 use mesh30k_tasks_core::record::{Event, PartState, Submission};
 use mesh30k_tasks_core::secrets::Secrets;
 use mesh30k_tasks_core::spec::{NewLimits, Program, check_mandate};
 use mesh30k_tasks_core::status::{TaskState, TaskStatus, TimelineEntry};
-use mesh30k_tokens::TokenId;
 use mesh30k_types::native::{Requirements, ResourceRequest};
 use tracing::Instrument as _;
 
@@ -44,15 +44,8 @@ impl Task {
         self.0.task.status()
     }
 
-    /// Returns the spending token that submitted the task, or `None` if the node's owner did.
-    pub fn token(&self) -> Option<TokenId> {
-        self.0.task.submission().token.map(|(token, _)| token)
-    }
-
-    /// Returns whether a token, a login or an agent submitted the task, so that it lacks the
-    /// owner's rights.
-    pub fn is_delegated(&self) -> bool {
-        self.submission().is_delegated()
+    pub fn submitter(&self) -> Caller {
+        self.submission().submitter
     }
 
     /// Returns whether the task has effects that must not be repeated without the submitter's
@@ -87,14 +80,24 @@ impl Task {
         matches!(self.0.task.submission().spec.program, Program::Wasm(_))
     }
 
-    /// Returns whether the node's owner has submitted the task with the CLI, and its jobs cannot
-    /// reach the network.
-    pub fn is_offline_command(&self) -> bool {
-        let spec = &self.submission().spec;
-        let has_directory = spec.options.work_dir.is_some() || spec.options.output_dir.is_some();
-        has_directory
-            && !self.is_delegated()
-            && matches!(&spec.program, Program::Native(program) if !program.needs_network)
+    /// Returns whether a dashboard login may run the task again, unchanged. A retry keeps the
+    /// rights of the task's submitter, so it must not reach anything that a login cannot.
+    pub fn may_be_retried_by_login(&self) -> bool {
+        let submission = self.submission();
+        let options = &submission.spec.options;
+        let is_owners = submission.submitter.has_owner_rights();
+
+        let is_harmless = match &submission.spec.program {
+            Program::Wasm(_) => true,
+            Program::Agent(_) => !is_owners,
+            Program::Native(program) => {
+                // Only the CLI sets a directory. Another task may be a step of a revoked plan.
+                let is_command = options.work_dir.is_some() || options.output_dir.is_some();
+                let has_models = submission.spec.program.connectivity().has_models;
+                is_owners && is_command && !program.needs_network && !has_models
+            }
+        };
+        is_harmless && !self.is_at_most_once()
     }
 
     /// Returns whether the task runs a native program.
@@ -272,7 +275,7 @@ impl Task {
         let inherited = self.lease_inherited().await?;
         let inputs = lease_own_inputs(
             &self.0.context,
-            self.token(),
+            self.submitter(),
             &task.submission().spec,
             &inherited,
         )
@@ -334,7 +337,7 @@ impl Task {
         let leased = read_listings(
             &self.0.context,
             &self.submission().spec,
-            self.token().is_some(),
+            self.submitter(),
             lease,
         )
         .await;

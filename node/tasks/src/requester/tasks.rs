@@ -14,6 +14,7 @@ use mesh30k_ledger::rejection::HOW_TO_GET_FUNDS;
 use mesh30k_ledger::types::{Hash, Skill, Uftns};
 use mesh30k_runtime::private_file::FileError;
 use mesh30k_store::StoreError;
+use mesh30k_tasks_core::caller::Payer;
 use mesh30k_tasks_core::record::Submission;
 use mesh30k_tasks_core::retention::Size;
 use mesh30k_tasks_core::spec::{AgentQuery, Program, TaskSpec};
@@ -38,7 +39,7 @@ use super::secret_file::SecretFile;
 use super::stored_task::StoredTask;
 use super::submission::{AgentSearch, find_agents, prepare, store_inputs, sync_inputs};
 use super::task::Task;
-use super::token_rights::{advance, authorize, lease_own_inputs};
+use super::token_rights::{advance, authorize, check_program, lease_own_inputs};
 use super::turns::Turns;
 use super::uploads::Uploads;
 use crate::executor::check_task_listings;
@@ -169,8 +170,8 @@ impl Tasks {
         let spec = &new.spec;
         spec.check()
             .map_err(|error| TaskError::Invalid(error.to_string()))?;
-        let is_owner = new.token.is_none() && !spec.options.is_delegated;
-        let _turn = self.turns.take(spec.id, is_owner).await;
+
+        let _turn = self.turns.take(spec.id, new.submitter).await;
         if let Some(damaged) = self.damaged.get(&spec.id) {
             return Err(damaged.refusal());
         }
@@ -182,9 +183,7 @@ impl Tasks {
                     spec.id
                 ))
             };
-            // A login has no token either, but its task must not stand in for one of the owner's.
-            let is_same_submitter = task.token() == new.token && task.is_delegated() != is_owner;
-            return if is_same_submitter {
+            return if task.submitter() == new.submitter {
                 Ok(task)
             } else {
                 Err(taken())
@@ -235,40 +234,41 @@ impl Tasks {
     async fn start(&self, new: NewTask) -> Result<Task, TaskError> {
         let NewTask {
             mut spec,
-            token,
+            submitter,
             inline_inputs,
             skipped_agents,
             ..
         } = new;
+        let payer = submitter.payer();
+        check_program(submitter, &spec.program)?;
         let mut token_name = None;
         // This check comes first, so that a token that cannot pay cannot fill the blob store
         // either.
-        if let Some(token) = token {
+        if let Payer::Token(token) = payer {
             token_name = authorize(&self.context.services, token, &mut spec)?;
             self.check_token(token, &spec)?;
         }
-        let is_owner = token.is_none() && !spec.options.is_delegated;
-        if !is_owner {
+        if !submitter.has_owner_rights() {
             check_task_listings(spec.program.mounts(), &spec.parts)
                 .map_err(|refusal| TaskError::Invalid(refusal.detail))?;
         }
         let inline = store_inputs(&self.context, inline_inputs).await?;
-        let inputs = lease_own_inputs(&self.context, token, &spec, &inline).await?;
-        let mut submission = prepare(&self.context, spec, &skipped_agents, is_owner).await?;
-        if let Some(token) = token {
+        let inputs = lease_own_inputs(&self.context, submitter, &spec, &inline).await?;
+        let mut submission = prepare(&self.context, spec, &skipped_agents, submitter).await?;
+        if payer.is_token() {
             self.check_balance(&submission)?;
-            submission.token = Some((token, advance(&self.context.services, &submission.spec)));
+            submission.advance = advance(&self.context.services, &submission.spec);
             submission.token_name = token_name;
         }
         let dependencies = self.dependencies_of(&submission).await?;
         // A task with `all` has its final size only now.
         self.tasks
-            .make_room(token, is_owner, Size::of(&submission.spec))
+            .make_room(submitter, Size::of(&submission.spec))
             .await?;
         let inputs = sync_inputs(&self.context, inputs).await?;
         // Other submissions may have been admitted since the first check.
-        let _admission = match token {
-            Some(token) if self.has_program_limit(token, &submission.spec) => {
+        let _admission = match payer {
+            Payer::Token(token) if self.has_program_limit(token, &submission.spec) => {
                 let admission = self.program_admission.lock().await;
                 self.check_token(token, &submission.spec)?;
                 Some(admission)

@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 
 use mesh30k_blobs::Lease;
 use mesh30k_ledger::types::Uftns;
+use mesh30k_tasks_core::caller::{Caller, Payer};
 use mesh30k_tasks_core::record::Submission;
 use mesh30k_tasks_core::spec::{MAX_COST_DEFAULT, Program, TaskSpec};
 use mesh30k_tokens::{TokenId, Tokens};
@@ -15,6 +16,24 @@ use super::error::TaskError;
 use super::submission::{inputs_of, lease_inputs};
 use crate::services::Services;
 
+/// Refuses a program that would call agents or models for a submitter who may not.
+pub(super) fn check_program(submitter: Caller, program: &Program) -> Result<(), TaskError> {
+    if submitter.may_call_agents() {
+        return Ok(());
+    }
+
+    let callees = if matches!(program, Program::Agent(_)) {
+        "agents"
+    } else if program.connectivity().has_models {
+        "models"
+    } else {
+        return Ok(());
+    };
+    Err(TaskError::Invalid(format!(
+        "{callees} cannot be called through another member; remove --via"
+    )))
+}
+
 /// Checks that a token may submit `spec`, and sets the task's spending limit. Returns the token's
 /// name, unless an attached agent is calling.
 pub(super) fn authorize(
@@ -23,7 +42,6 @@ pub(super) fn authorize(
     spec: &mut TaskSpec,
 ) -> Result<Option<AgentName>, TaskError> {
     let row = services.tokens.row(token);
-    let is_member = row.is_some_and(|row| row.name.member().is_some());
     let is_native = matches!(spec.program, Program::Native(_));
     let options = &mut spec.options;
     if is_native && row.is_none_or(|row| row.jobs.is_none()) {
@@ -32,18 +50,7 @@ pub(super) fn authorize(
             "this token may not run native jobs; {advice}"
         )));
     }
-    // An agent would take this node for the caller, so the member could bypass its allow list.
-    if is_member && matches!(spec.program, Program::Agent(_)) {
-        return Err(TaskError::Invalid(
-            "agents cannot be called through another member; remove --via".to_owned(),
-        ));
-    }
     let has_models = spec.program.connectivity().has_models;
-    if is_member && has_models {
-        return Err(TaskError::Invalid(
-            "models cannot be called through another member; remove --via".to_owned(),
-        ));
-    }
     if options.mandate.is_some() {
         return Err(TaskError::Invalid(
             "a token pays from its spending limit; remove --key".to_owned(),
@@ -79,12 +86,12 @@ pub(super) fn advance(services: &Services, spec: &TaskSpec) -> Uftns {
 /// with the task.
 pub(super) async fn lease_own_inputs(
     context: &Context,
-    token: Option<TokenId>,
+    submitter: Caller,
     spec: &TaskSpec,
     inline: &[Lease],
 ) -> Result<Vec<Lease>, TaskError> {
-    let Some(token) = token else {
-        return lease_inputs(context, spec, false).await;
+    let Payer::Token(token) = submitter.payer() else {
+        return lease_inputs(context, spec, submitter).await;
     };
     let inline: BTreeSet<BlobRef> = inline.iter().map(Lease::blob).collect();
     let is_own = |blob: &BlobRef| inline.contains(blob) || context.uploads.owns(token, blob);
@@ -100,7 +107,7 @@ pub(super) async fn lease_own_inputs(
     if !module.iter().chain(&files).chain(&trees).all(is_own) {
         return Err(not_uploaded());
     }
-    let leases = match lease_inputs(context, spec, true).await {
+    let leases = match lease_inputs(context, spec, submitter).await {
         Err(TaskError::NotFound(_)) => return Err(not_uploaded()),
         leased => leased?,
     };
@@ -120,10 +127,10 @@ pub(super) fn check_retry(
     submission: &Submission,
     changes_payment: bool,
 ) -> Result<(), TaskError> {
-    let Some((token, advance)) = submission.token else {
+    let Payer::Token(token) = submission.submitter.payer() else {
         return Ok(());
     };
-    let reason = if !advance.is_zero() {
+    let reason = if !submission.advance.is_zero() {
         "the task was paid with a spending token"
     } else if services.tokens.job_rights(token).is_none() {
         "the task's token is revoked, or may only make calls"

@@ -1,6 +1,7 @@
 //! What the requester knows and decides about the tunnels of its tasks.
 
 use mesh30k_ledger::types::{Hash, NodeId, Uftns};
+use mesh30k_tasks_core::caller::Payer;
 use mesh30k_tasks_core::order::RunId;
 use mesh30k_tasks_core::record::Event;
 use mesh30k_types::failure::Failure;
@@ -15,8 +16,10 @@ const COST_STEPS: u64 = 100;
 impl Task {
     /// Returns whether the submitter is the node's owner, or has a token that is not revoked.
     pub fn has_valid_submitter(&self) -> bool {
-        self.token()
-            .is_none_or(|token| self.0.context.services.tokens.job_rights(token).is_some())
+        match self.submitter().payer() {
+            Payer::NodeAccount => true,
+            Payer::Token(token) => self.0.context.services.tokens.job_rights(token).is_some(),
+        }
     }
 
     /// Returns the limit on the cost of the jobs' model calls, and an upper bound on what they have

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Weak};
 
 use mesh30k_ledger::types::Hash;
+use mesh30k_tasks_core::caller::Caller;
 use tokio::sync::{Mutex, MutexGuard, OwnedMutexGuard};
 
 /// One lock for each task id that is being submitted.
@@ -29,8 +30,8 @@ impl Turns {
     }
 
     /// Waits for a submission's turn. The owner waits only for submissions with the same id.
-    pub(super) async fn take(&self, id: Hash, is_owner: bool) -> Turn<'_> {
-        let place = if is_owner {
+    pub(super) async fn take(&self, id: Hash, submitter: Caller) -> Turn<'_> {
+        let place = if submitter.has_owner_rights() {
             None
         } else {
             Some(self.places[usize::from(id.0[0])].lock().await)
@@ -64,11 +65,24 @@ mod tests {
         let turns = Turns::new();
         let mut similar = Hash::ZERO;
         similar.0[1] = 1;
-        let of_token = turns.take(Hash::ZERO, false).now_or_never().unwrap();
-        assert!(turns.take(similar, true).now_or_never().is_some());
-        assert!(turns.take(similar, false).now_or_never().is_none());
-        assert!(turns.take(Hash::ZERO, true).now_or_never().is_none());
+        let of_token = turns
+            .take(Hash::ZERO, Caller::Login)
+            .now_or_never()
+            .unwrap();
+        assert!(turns.take(similar, Caller::Owner).now_or_never().is_some());
+        assert!(turns.take(similar, Caller::Login).now_or_never().is_none());
+        assert!(
+            turns
+                .take(Hash::ZERO, Caller::Owner)
+                .now_or_never()
+                .is_none()
+        );
         drop(of_token);
-        assert!(turns.take(Hash::ZERO, true).now_or_never().is_some());
+        assert!(
+            turns
+                .take(Hash::ZERO, Caller::Owner)
+                .now_or_never()
+                .is_some()
+        );
     }
 }

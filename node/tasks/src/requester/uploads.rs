@@ -16,6 +16,7 @@ use futures::{Stream, StreamExt as _, stream};
 use mesh30k_blobs::{BlobError, Blobs, Retention, quota_bytes};
 use mesh30k_files::journal::{Format, Journal, JournalError};
 use mesh30k_ledger::types::Hash;
+use mesh30k_tasks_core::caller::{Caller, Payer};
 use mesh30k_tasks_core::upload_quota::{QuotaExceeded, Storage, UploadQuota};
 use mesh30k_tokens::{TokenId, Tokens};
 use mesh30k_types::blob::BlobRef;
@@ -68,8 +69,7 @@ pub enum UploadError {
     Journal(#[from] JournalError),
 }
 
-/// Stores the files of the node's clients. A token of `None` stands for the owner. Clones share the
-/// same state.
+/// Stores the files of the node's clients. Clones share the same state.
 #[derive(Clone)]
 pub struct Uploads {
     blobs: Blobs,
@@ -125,12 +125,17 @@ impl Uploads {
     /// Fails if the blobs do not fit the token's quota or the store.
     pub async fn prepare(
         &self,
-        token: Option<TokenId>,
+        caller: Caller,
         blobs: Vec<BlobRef>,
     ) -> Result<Vec<BlobRef>, UploadError> {
-        let Some(token) = token else {
+        if caller.has_owner_rights() {
             return Ok(self.blobs.prepare_upload(blobs).await?);
+        }
+        // A login has no record of its uploads, and must not protect blobs outside its quota.
+        let Payer::Token(token) = caller.payer() else {
+            return Ok(blobs);
         };
+
         let wanted = BTreeSet::from_iter(blobs);
         self.check_room(token, &wanted)?;
         let (proven, unproven): (BTreeSet<_>, _) =
@@ -149,12 +154,16 @@ impl Uploads {
     /// Fails if the stream does, or as soon as the token's quota, the store or the disk is full.
     pub async fn upload<E: Display>(
         &self,
-        token: Option<TokenId>,
+        caller: Caller,
         body: impl Stream<Item = Result<Bytes, E>> + Unpin,
     ) -> Result<BlobRef, UploadError> {
-        let Some(token) = token else {
+        if caller.has_owner_rights() {
             return Ok(self.blobs.upload(body).await?);
+        }
+        let Payer::Token(token) = caller.payer() else {
+            return self.upload_as_login(body).await;
         };
+
         let blob = self
             .upload_within(token, self.limit_bytes(token)?, body)
             .await?;
@@ -170,17 +179,17 @@ impl Uploads {
     /// Fails as soon as the token's quota, the store or the disk is full.
     pub async fn upload_batch(
         &self,
-        token: Option<TokenId>,
+        caller: Caller,
         contents: Vec<Vec<u8>>,
     ) -> Result<Vec<BlobRef>, UploadError> {
-        if token.is_none() {
+        if caller.has_owner_rights() {
             return Ok(self.blobs.upload_batch(contents).await?);
         }
         let mut blobs = Vec::new();
         for bytes in contents {
             blobs.push(
                 self.upload(
-                    token,
+                    caller,
                     stream::iter([Ok::<_, Infallible>(Bytes::from(bytes))]),
                 )
                 .await?,
@@ -189,12 +198,8 @@ impl Uploads {
         Ok(blobs)
     }
 
-    /// Like [`Self::upload`], for a dashboard login. All logins share the default quota of one
-    /// token.
-    ///
-    /// # Errors
-    /// Fails if the stream does, or as soon as that quota, the store or the disk is full.
-    pub async fn upload_as_login<E: Display>(
+    /// All logins share the default quota of one token.
+    async fn upload_as_login<E: Display>(
         &self,
         body: impl Stream<Item = Result<Bytes, E>> + Unpin,
     ) -> Result<BlobRef, UploadError> {

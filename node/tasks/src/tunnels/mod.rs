@@ -271,14 +271,11 @@ impl JobTunnels {
     }
 
     fn task_of_member(&self, member: NodeId, id: Hash) -> Result<Task, Failure> {
-        let tokens = &self.services().tokens;
-        let token = tokens
-            .bearer_of_member(member)
-            .and_then(|bearer| tokens.spender(&bearer));
+        let caller = self.services().tokens.member(member);
         let task = self
             .tasks
             .get(id)
-            .filter(|task| token.is_some() && task.token() == token);
+            .filter(|task| caller.is_some_and(|caller| caller.may_enter_jobs_of(task.submitter())));
         task.ok_or_else(|| Failure::declined("the member keeps no such task for you"))
     }
 

@@ -7,6 +7,7 @@ mod wire;
 use mesh30k_ledger::codec::encode;
 use mesh30k_ledger::types::{AgentId, Hash, Height, Purpose, Uftns};
 use mesh30k_tasks_core::attached::Usage;
+use mesh30k_tasks_core::caller::CallerKind;
 use mesh30k_tasks_core::models::{
     Endpoint, Format, Head, Load, Meter, Upload, check_request, estimate_prompt_tokens, read_form,
     write_form,
@@ -57,7 +58,7 @@ pub fn samples() -> Vec<(&'static str, Vec<u8>)> {
         name: "m".parse().expect("the name is valid"),
         endpoint: Endpoint::Chat,
         purpose: Purpose::default(),
-        is_delegated: true,
+        caller: CallerKind::Token,
         token: "editor".parse().ok(),
         listed: Some(ListedFile {
             file: Some(Hash::ZERO),

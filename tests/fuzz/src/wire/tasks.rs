@@ -10,6 +10,7 @@ mod wire;
 use mesh30k_ledger::codec::encode;
 use mesh30k_ledger::keys::Signature;
 use mesh30k_ledger::types::{AgentId, Hash, NodeId, Purpose, TimeMs, Uftns};
+use mesh30k_tasks_core::caller::CallerKind;
 use mesh30k_tasks_core::order::{Order, Quote, RunId, Signed, Slot, Work};
 use mesh30k_tasks_core::run::{Command, Commands, Session, Watch};
 use mesh30k_types::blob::BlobRef;
@@ -165,7 +166,7 @@ pub fn samples() -> Vec<(&'static str, Vec<u8>)> {
             callers: vec![AgentId(4)],
             at_most_once: true,
             must_not_queue: true,
-            is_delegated: true,
+            caller: CallerKind::Token,
         },
         purpose: Purpose::default(),
         token: "ben".parse().ok(),

@@ -1,7 +1,7 @@
 //! Counts the tokens that this node has read, and decides when to pay their hosts.
 //!
 //! One payment covers all calls with one purpose to one agent, and runs in the background. It asks
-//! the host for a receipt, pays that with [`Payer::purchase`], and tells the host.
+//! the host for a receipt, pays that with [`EscrowPayer::purchase`], and tells the host.
 
 use std::collections::BTreeMap;
 use std::mem::take;
@@ -22,7 +22,7 @@ use mesh30k_runtime::supervise::spawn;
 use mesh30k_tasks::engine::{Owner, drive};
 use mesh30k_tasks::{Services, now};
 use mesh30k_tasks_core::models::{CREDIT_TOKENS, token_price};
-use mesh30k_tasks_core::payer::Payer;
+use mesh30k_tasks_core::payer::EscrowPayer;
 use mesh30k_tasks_core::record::Event;
 use mesh30k_types::failure::Failure;
 use parking_lot::Mutex;
@@ -102,7 +102,7 @@ impl Debts {
             spawn("model-refund", async move {
                 services
                     .shutdown
-                    .run_until_cancelled(drive(Payer::cancel(id, now()), &services, &escrows))
+                    .run_until_cancelled(drive(EscrowPayer::cancel(id, now()), &services, &escrows))
                     .await
             });
         }
@@ -251,7 +251,7 @@ impl Debts {
             Some(release) => release,
             None => match self.ask(host, GetReceipt { terms, tokens_max }).await? {
                 Some(receipt) if self.is_payable(server, &receipt, tokens_max) => {
-                    let purchase = Payer::purchase(
+                    let purchase = EscrowPayer::purchase(
                         self.escrow_for(server, payment.purpose, &receipt)?,
                         &receipt,
                     );

@@ -30,10 +30,10 @@ use mesh30k_runtime::supervise::spawn;
 use mesh30k_tasks::attached::Attached;
 use mesh30k_tasks::call_log::CallLog;
 use mesh30k_tasks::engine::Context;
+use mesh30k_tasks_core::caller::{Caller, Payer};
 use mesh30k_tasks_core::models::{
     Endpoint, MODEL_ID_BYTES_MAX, ModelAddress, Router, check_request_size, large_request_bytes,
 };
-use mesh30k_tokens::TokenId;
 use mesh30k_types::failure::{Failure, FailureCode};
 use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, watch};
@@ -60,11 +60,7 @@ pub struct ModelCall {
     pub endpoint: Endpoint,
     /// The request's JSON, at most 32 MiB.
     pub body: Bytes,
-    /// The spending token that pays. `None` stands for the node's owner.
-    pub token: Option<TokenId>,
-    /// True if a token or a dashboard login makes the call. A server with `--allow owner` refuses
-    /// it.
-    pub is_delegated: bool,
+    pub caller: Caller,
     /// The request's limit on generated tokens, over all its choices. Their price is reserved
     /// before the call starts.
     pub max_tokens: Option<u32>,
@@ -255,9 +251,8 @@ impl Models {
     /// # Errors
     /// Fails if no server gave an answer. An error status from the last server is an answer.
     pub async fn call(&self, mut call: ModelCall) -> Result<Answer, Failure> {
-        if let Some(token) = call
-            .token
-            .and_then(|token| self.0.context.services.tokens.row(token))
+        if let Payer::Token(id) = call.caller.payer()
+            && let Some(token) = self.0.context.services.tokens.row(id)
         {
             call.settings = settings::with_defaults(call.settings, &token)?;
         }

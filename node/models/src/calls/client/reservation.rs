@@ -8,8 +8,8 @@ use mesh30k_ledger::rejection::HOW_TO_GET_FUNDS;
 use mesh30k_ledger::types::Uftns;
 use mesh30k_tasks::{TaskError, blocking};
 use mesh30k_tasks_core::attached::Usage;
+use mesh30k_tasks_core::caller::Payer;
 use mesh30k_tasks_core::models::{PIECE_TOKENS_MAX, token_price};
-use mesh30k_tokens::TokenId;
 use mesh30k_types::failure::{Failure, FailureCode};
 
 use super::Shared;
@@ -27,7 +27,7 @@ const STEP_TOKENS: u32 = 1_024;
 pub(super) struct Reservation {
     shared: Arc<Shared>,
     server: Server,
-    token: Option<TokenId>,
+    payer: Payer,
     group: CallGroup,
     amount: Uftns,
     /// The most that the call may be billed.
@@ -38,13 +38,13 @@ impl Reservation {
     pub(super) const fn new(
         shared: Arc<Shared>,
         server: Server,
-        token: Option<TokenId>,
+        payer: Payer,
         group: CallGroup,
     ) -> Self {
         Self {
             shared,
             server,
-            token,
+            payer,
             group,
             amount: Uftns::ZERO,
             covered: Usage {
@@ -123,7 +123,7 @@ impl Reservation {
             )));
         }
         let tokens = services.tokens.clone();
-        if let Some(token) = self.token
+        if let Payer::Token(token) = self.payer
             && let Err(error) = blocking(move || tokens.charge(token, Uftns(more))).await
         {
             self.shared
@@ -148,7 +148,8 @@ impl Reservation {
         };
         self.group.release(unspent);
         let tokens = self.shared.context.services.tokens.clone();
-        if let Some(token) = self.token.filter(|_| !unspent.is_zero())
+        if let Payer::Token(token) = self.payer
+            && !unspent.is_zero()
             && let Err(error) = blocking(move || tokens.refund(token, unspent)).await
         {
             tracing::warn!(%error, %unspent, "cannot refund a spending token");

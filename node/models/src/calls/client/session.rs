@@ -117,7 +117,7 @@ impl<E: Into<Failure>> From<E> for AttemptError {
 
 impl Session {
     pub(super) fn new(shared: Arc<Shared>, call: ModelCall, updates: Sender<Update>) -> Self {
-        let logged = shared.log.begin(call.token, &call.model, now());
+        let logged = shared.log.begin(call.caller, &call.model, now());
         Self {
             shared,
             prompt: Prompt::of(call.endpoint, &call.body),
@@ -280,7 +280,7 @@ impl Session {
             reservation: Reservation::new(
                 Arc::clone(shared),
                 server,
-                self.call.token,
+                self.call.caller.payer(),
                 self.call.group.clone(),
             ),
             meter: None,

@@ -343,7 +343,7 @@ impl ModelHost {
             kind.check(&id, open.endpoint)
                 .map_err(|wrong| Failure::invalid(wrong.to_string()))?;
         }
-        if open.is_delegated {
+        if !open.caller.has_owner_rights() {
             check_delegate(&row, &from.account)?;
         }
         if services

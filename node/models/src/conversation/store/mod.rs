@@ -9,7 +9,7 @@ use mesh30k_ledger::types::{TimeMs, Uftns};
 use mesh30k_runtime::clock;
 use mesh30k_store::{Log, LogReader, Store, StoreError, Table};
 use mesh30k_tasks::gate;
-use mesh30k_tokens::TokenId;
+use mesh30k_tasks_core::caller::Caller;
 use mesh30k_types::agent_name::AgentName;
 use parking_lot::Mutex;
 use serde_json::value::RawValue;
@@ -46,8 +46,6 @@ struct Unreadable {
 }
 
 /// The conversations in the node's store. They are read on first use. Clones share the same state.
-///
-/// In all methods, `token` is the caller's spending token, or `None` for the node's owner.
 #[derive(Clone)]
 pub struct ConversationStore {
     store: Store,
@@ -82,21 +80,19 @@ impl ConversationStore {
     }
 
     /// Lists the conversations that the caller may see, most recently used first.
-    pub async fn list(
-        &self,
-        token: Option<TokenId>,
-    ) -> Result<Vec<ConversationRow>, ConversationError> {
+    pub async fn list(&self, caller: Caller) -> Result<Vec<ConversationRow>, ConversationError> {
         self.with_slots(move |slots| {
-            let is_visible = |creator: Option<TokenId>| token.is_none() || creator == token;
+            check_caller(caller)?;
+
             let readable = slots
                 .readable
                 .values()
                 .map(|slot| slot.state())
-                .filter(|state| is_visible(state.token));
+                .filter(|state| caller.may_see(state.creator));
             let unreadable = slots
                 .unreadable
                 .iter()
-                .filter(|(_, it)| is_visible(it.token()));
+                .filter(|(_, it)| caller.may_see(it.creator()));
             let mut rows: Vec<_> = readable.map(|state| state.row()).collect();
             rows.extend(unreadable.map(|(id, it)| it.row(*id)));
             rows.sort_by_key(|row| std::cmp::Reverse(row.updated));
@@ -111,10 +107,10 @@ impl ConversationStore {
     /// Fails if the caller has no such conversation.
     pub async fn row(
         &self,
-        token: Option<TokenId>,
+        caller: Caller,
         name: AgentName,
     ) -> Result<ConversationRow, ConversationError> {
-        self.with_slots(move |slots| Ok(find(slots, token, name)?.state().row()))
+        self.with_slots(move |slots| Ok(find(slots, caller, name)?.state().row()))
             .await
     }
 
@@ -125,11 +121,11 @@ impl ConversationStore {
     /// Fails if the caller has no such conversation, or the store cannot be read.
     pub async fn transcript(
         &self,
-        token: Option<TokenId>,
+        caller: Caller,
         name: AgentName,
     ) -> Result<Vec<Box<RawValue>>, ConversationError> {
         let slot = self
-            .with_slots(move |slots| find(slots, token, name))
+            .with_slots(move |slots| find(slots, caller, name))
             .await?;
         blocking(move || slot.read(name)).await
     }
@@ -138,19 +134,15 @@ impl ConversationStore {
     ///
     /// # Errors
     /// Fails if the caller has no such conversation, or the store cannot be written.
-    pub async fn delete(
-        &self,
-        token: Option<TokenId>,
-        name: AgentName,
-    ) -> Result<(), ConversationError> {
+    pub async fn delete(&self, caller: Caller, name: AgentName) -> Result<(), ConversationError> {
         let store = self.store.clone();
-        let deleted = match self.lock(token, name, None).await {
+        let deleted = match self.lock(caller, name, None).await {
             Ok(locked) => {
                 self.with_slots(move |slots| delete_readable(slots, &locked))
                     .await?
             }
             Err(ConversationError::Transcript(_)) => {
-                self.with_slots(move |slots| delete_unreadable(slots, &store, token, name))
+                self.with_slots(move |slots| delete_unreadable(slots, &store, caller, name))
                     .await?
             }
             Err(error) => return Err(error),
@@ -161,14 +153,14 @@ impl ConversationStore {
     /// Waits for the current turn to end. A missing conversation is created if `partners` is given.
     pub(super) async fn lock(
         &self,
-        token: Option<TokenId>,
+        caller: Caller,
         name: AgentName,
         partners: Option<Vec<Partner>>,
     ) -> Result<Locked, ConversationError> {
         let store = self.store.clone();
-        let slot = self.with_slots(move |slots| match (find(slots, token, name), partners) {
+        let slot = self.with_slots(move |slots| match (find(slots, caller, name), partners) {
             (Err(ConversationError::NotFound(_)), Some(partners)) => {
-                create(slots, &store, token, name, partners)
+                create(slots, &store, caller, name, partners)
             }
             (found, _) => found,
         });
@@ -202,7 +194,7 @@ impl ConversationStore {
 
 impl Slot {
     fn new(state: Conversation, transcript: Log, quota: Quota) -> Arc<Self> {
-        quota.set(state.token, state.name, transcript.bytes());
+        quota.set(state.creator.payer(), state.name, transcript.bytes());
         let state = Mutex::new(Arc::new(state));
         let transcript = Mutex::new(Some(transcript));
         Arc::new(Self {
@@ -223,7 +215,7 @@ impl Slot {
         let transcript = self.transcript.lock();
         let end = transcript.as_ref().ok_or_else(|| not_found(name))?;
         let state = self.state();
-        let mut reader = empty_transcript(end.store(), id_of(state.token, state.name)).read();
+        let mut reader = empty_transcript(end.store(), id_of(state.creator, state.name)).read();
         let entries: Result<_, StoreError> = (0..end.records())
             .map(|_| reader.required_record())
             .collect();
@@ -232,8 +224,11 @@ impl Slot {
 }
 
 impl Unreadable {
-    fn token(&self) -> Option<TokenId> {
-        self.created.as_ref()?.token
+    /// If the first entry is lost, the conversation counts as the owner's.
+    fn creator(&self) -> Caller {
+        self.created
+            .as_ref()
+            .map_or(Caller::Owner, |state| state.creator)
     }
 
     fn row(&self, id: AgentName) -> ConversationRow {
@@ -279,7 +274,7 @@ impl Locked {
     async fn write(&self, changes: Vec<Change>, is_limited: bool) -> Result<(), ConversationError> {
         let locked = self.clone();
         let name = self.state().name;
-        let token = self.state().token;
+        let payer = self.state().creator.payer();
         let entries: Vec<_> = changes.into_iter().map(entry).collect();
         blocking(move || {
             let Self { slot, _turn } = &locked;
@@ -300,10 +295,10 @@ impl Locked {
                 )));
             }
             if is_limited {
-                slot.quota.reserve(token, name, json_bytes(&entries)?)?;
+                slot.quota.reserve(payer, name, json_bytes(&entries)?)?;
             }
             let appended = transcript.append(&entries);
-            slot.quota.set(token, name, transcript.bytes());
+            slot.quota.set(payer, name, transcript.bytes());
             appended?;
             // If the sync fails, the store still has the entries, and the state must agree with it.
             let synced = transcript.store().sync();
@@ -317,20 +312,28 @@ impl Locked {
     }
 }
 
+/// A login or a job of the owner would otherwise find the owner's conversations under their names.
+fn check_caller(caller: Caller) -> Result<(), ConversationError> {
+    if caller.may_use_conversations_and_checks() {
+        return Ok(());
+    }
+    Err(ConversationError::Invalid(
+        "only the node's owner and its spending tokens have conversations".to_owned(),
+    ))
+}
+
 /// A spending token gets the same error for another client's conversation as for an unknown name.
-fn find(
-    slots: &Slots,
-    token: Option<TokenId>,
-    name: AgentName,
-) -> Result<Arc<Slot>, ConversationError> {
+fn find(slots: &Slots, caller: Caller, name: AgentName) -> Result<Arc<Slot>, ConversationError> {
+    check_caller(caller)?;
+
     let lookup = |id: AgentName| match slots.unreadable.get(&id) {
         Some(Unreadable { error, .. }) => {
             Some(Err(ConversationError::Transcript(Arc::clone(error))))
         }
         None => slots.readable.get(&id).cloned().map(Ok),
     };
-    let by_id = || lookup(name).filter(|_| token.is_none());
-    lookup(id_of(token, name))
+    let by_id = || lookup(name).filter(|_| caller.has_owner_rights());
+    lookup(id_of(caller, name))
         .or_else(by_id)
         .unwrap_or_else(|| Err(not_found(name)))
 }
@@ -338,19 +341,19 @@ fn find(
 fn create(
     slots: &mut Slots,
     store: &Store,
-    token: Option<TokenId>,
+    caller: Caller,
     name: AgentName,
     partners: Vec<Partner>,
 ) -> Result<Arc<Slot>, ConversationError> {
     let of_token = slots
         .readable
         .values()
-        .filter(|slot| token.is_some() && slot.state().token == token)
+        .filter(|slot| caller.payer().is_token() && slot.state().creator == caller)
         .count();
     let of_tokens = slots
         .readable
         .values()
-        .filter(|slot| token.is_some() && slot.state().token.is_some())
+        .filter(|slot| caller.payer().is_token() && slot.state().creator.payer().is_token())
         .count();
     for (holder, count, limit) in [
         ("this token has", of_token, CONVERSATIONS_PER_TOKEN_MAX),
@@ -368,10 +371,10 @@ fn create(
             )));
         }
     }
-    let id = id_of(token, name);
+    let id = id_of(caller, name);
     let first = entry(Change::Created {
         name,
-        token,
+        creator: caller,
         partners,
     });
     let state = Conversation::new(&first).ok_or_else(|| not_found(name))?;
@@ -390,7 +393,7 @@ fn delete_readable(slots: &mut Slots, locked: &Locked) -> Result<Log, Conversati
     let mut deleted = transcript.clone().ok_or_else(|| not_found(state.name))?;
     deleted.delete()?;
     *transcript = None;
-    slots.quota.remove(state.token, state.name);
+    slots.quota.remove(state.creator.payer(), state.name);
     slots
         .readable
         .retain(|_, slot| !Arc::ptr_eq(slot, &locked.slot));
@@ -401,12 +404,12 @@ fn delete_readable(slots: &mut Slots, locked: &Locked) -> Result<Log, Conversati
 fn delete_unreadable(
     slots: &mut Slots,
     store: &Store,
-    token: Option<TokenId>,
+    caller: Caller,
     name: AgentName,
 ) -> Result<Log, ConversationError> {
-    let mut ids = [id_of(token, name)]
+    let mut ids = [id_of(caller, name)]
         .into_iter()
-        .chain(token.is_none().then_some(name));
+        .chain(caller.has_owner_rights().then_some(name));
     let id = ids
         .find(|id| slots.unreadable.contains_key(id))
         .ok_or_else(|| not_found(name))?;

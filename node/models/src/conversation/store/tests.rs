@@ -12,12 +12,12 @@ fn open() -> (tempfile::TempDir, Store) {
 
 async fn start(
     store: &ConversationStore,
-    token: Option<TokenId>,
+    caller: Caller,
     name: &str,
 ) -> Result<Locked, ConversationError> {
     store
         .lock(
-            token,
+            caller,
             name.parse().unwrap(),
             Some(vec![Partner::Model { name: "m".into() }]),
         )
@@ -28,8 +28,8 @@ async fn start(
 async fn tokens_have_their_own_names_and_limits() {
     let (_dir, disk) = open();
     let store = ConversationStore::new(disk.clone());
-    let ana = Some(Hash::of(b"a"));
-    let bob = Some(Hash::of(b"b"));
+    let ana = Caller::Token(Hash::of(b"a"));
+    let bob = Caller::Token(Hash::of(b"b"));
     for number in 0..CONVERSATIONS_PER_TOKEN_MAX {
         start(&store, ana, &number.to_string()).await.unwrap();
     }
@@ -45,7 +45,7 @@ async fn tokens_have_their_own_names_and_limits() {
     let row = store.list(ana).await.unwrap().remove(0);
     assert!(store.list(bob).await.unwrap().is_empty());
     assert!(store.row(bob, row.name).await.is_err() && store.row(bob, row.id).await.is_err());
-    store.delete(None, row.id).await.unwrap();
+    store.delete(Caller::Owner, row.id).await.unwrap();
     start(&store, ana, "more").await.unwrap();
 }
 
@@ -54,32 +54,32 @@ async fn tokens_leave_room_for_the_owner() {
     let (_dir, disk) = open();
     let store = ConversationStore::new(disk);
     for number in 0..SHARED_CONVERSATIONS_MAX {
-        start(&store, Some(Hash([number as u8; 32])), "a")
+        start(&store, Caller::Token(Hash([number as u8; 32])), "a")
             .await
             .unwrap();
     }
     assert!(matches!(
-        start(&store, Some(Hash::ZERO), "b").await,
+        start(&store, Caller::Token(Hash::ZERO), "b").await,
         Err(ConversationError::Limit(_))
     ));
-    start(&store, None, "b").await.unwrap();
+    start(&store, Caller::Owner, "b").await.unwrap();
 }
 
 #[tokio::test]
 async fn damaged_transcript_is_reported_and_kept_until_it_is_deleted() {
     let (_dir, disk) = open();
     let store = ConversationStore::new(disk.clone());
-    start(&store, None, "intact").await.unwrap();
-    start(&store, None, "harmed").await.unwrap();
-    let transcript = empty_transcript(&disk, id_of(None, "harmed".parse().unwrap()));
+    start(&store, Caller::Owner, "intact").await.unwrap();
+    start(&store, Caller::Owner, "harmed").await.unwrap();
+    let transcript = empty_transcript(&disk, id_of(Caller::Owner, "harmed".parse().unwrap()));
     transcript.clone().replace(&["not an entry"]).unwrap();
 
     let store = ConversationStore::new(disk);
     assert!(matches!(
-        start(&store, None, "harmed").await,
+        start(&store, Caller::Owner, "harmed").await,
         Err(ConversationError::Transcript(_))
     ));
-    let rows = store.list(None).await.unwrap();
+    let rows = store.list(Caller::Owner).await.unwrap();
     assert_eq!(
         rows.iter()
             .map(|row| row.damage.is_some())
@@ -90,14 +90,17 @@ async fn damaged_transcript_is_reported_and_kept_until_it_is_deleted() {
         transcript.read().remaining_records::<String>().unwrap(),
         ["not an entry"]
     );
-    store.delete(None, "harmed".parse().unwrap()).await.unwrap();
-    start(&store, None, "harmed").await.unwrap();
+    store
+        .delete(Caller::Owner, "harmed".parse().unwrap())
+        .await
+        .unwrap();
+    start(&store, Caller::Owner, "harmed").await.unwrap();
 }
 
 #[tokio::test]
 async fn damaged_conversation_is_listed_by_name_for_its_own_token() {
     let (_dir, disk) = open();
-    let ana = Some(Hash::of(b"a"));
+    let ana = Caller::Token(Hash::of(b"a"));
     let locked = start(&ConversationStore::new(disk.clone()), ana, "harmed")
         .await
         .unwrap();
@@ -117,16 +120,16 @@ async fn damaged_conversation_is_listed_by_name_for_its_own_token() {
         listed.name == row.name && listed.damage.is_some(),
         "{listed:?}"
     );
-    assert_eq!(store.list(Some(Hash::of(b"b"))).await.unwrap(), []);
+    assert_eq!(store.list(Caller::Token(Hash::of(b"b"))).await.unwrap(), []);
 }
 
 #[tokio::test]
 async fn waiting_for_a_turn_is_bounded() {
     let (_dir, disk) = open();
     let store = ConversationStore::new(disk);
-    let running = start(&store, None, "a").await.unwrap();
+    let running = start(&store, Caller::Owner, "a").await.unwrap();
     let requests = (0..=WAITING_MAX).map(|_| {
-        start(&store, None, "a")
+        start(&store, Caller::Owner, "a")
             .map(|locked| locked.map(drop))
             .boxed()
     });
@@ -140,30 +143,40 @@ async fn waiting_for_a_turn_is_bounded() {
 async fn deleted_conversation_is_gone_after_a_restart() {
     let (_dir, disk) = open();
     let store = ConversationStore::new(disk.clone());
-    let name = start(&store, None, "a").await.unwrap().state().name;
-    store.delete(None, name).await.unwrap();
-    assert_eq!(ConversationStore::new(disk).list(None).await.unwrap(), []);
+    let name = start(&store, Caller::Owner, "a")
+        .await
+        .unwrap()
+        .state()
+        .name;
+    store.delete(Caller::Owner, name).await.unwrap();
+    assert_eq!(
+        ConversationStore::new(disk)
+            .list(Caller::Owner)
+            .await
+            .unwrap(),
+        []
+    );
 }
 
 #[tokio::test]
 async fn transcript_is_returned_unparsed_unless_it_has_lost_entries() {
     let (_dir, disk) = open();
     let store = ConversationStore::new(disk.clone());
-    let locked = start(&store, None, "a").await.unwrap();
+    let locked = start(&store, Caller::Owner, "a").await.unwrap();
     let name = locked.state().name;
     locked.record(Change::Delivered).await.unwrap();
-    let entries = store.transcript(None, name).await.unwrap();
+    let entries = store.transcript(Caller::Owner, name).await.unwrap();
     assert_eq!(
         serde_json::from_str::<TranscriptEntry>(entries[1].get())
             .unwrap()
             .change,
         Change::Delivered
     );
-    empty_transcript(&disk, id_of(None, name))
+    empty_transcript(&disk, id_of(Caller::Owner, name))
         .replace(&entries[..1])
         .unwrap();
     assert!(matches!(
-        store.transcript(None, name).await,
+        store.transcript(Caller::Owner, name).await,
         Err(ConversationError::Transcript(_))
     ));
 }
@@ -171,7 +184,7 @@ async fn transcript_is_returned_unparsed_unless_it_has_lost_entries() {
 #[tokio::test]
 async fn transcripts_of_a_token_share_a_quota() {
     let (_dir, disk) = open();
-    let ana = Some(Hash::of(b"a"));
+    let ana = Caller::Token(Hash::of(b"a"));
     let instruct = |bytes: u64| {
         vec![Change::Instructed {
             text: "x".repeat(bytes as usize),
@@ -187,10 +200,11 @@ async fn transcripts_of_a_token_share_a_quota() {
 
     let store = ConversationStore::new(disk);
     let second = start(&store, ana, "b").await.unwrap();
-    second
-        .slot
-        .quota
-        .set(ana, "large".parse().unwrap(), TOKEN_BYTES_MAX - 30_000);
+    second.slot.quota.set(
+        ana.payer(),
+        "large".parse().unwrap(),
+        TOKEN_BYTES_MAX - 30_000,
+    );
     assert!(matches!(
         second.accept(instruct(20_000)).await,
         Err(ConversationError::Limit(_))
@@ -204,7 +218,11 @@ async fn transcripts_of_a_token_share_a_quota() {
 async fn lists_and_rows_wait_for_a_read_permit() {
     let (_dir, disk) = open();
     let store = ConversationStore::new(disk);
-    let name = start(&store, None, "a").await.unwrap().state().name;
+    let name = start(&store, Caller::Owner, "a")
+        .await
+        .unwrap()
+        .state()
+        .name;
     let limits = gate::Gate::default();
     let (finish, finished) = tokio::sync::watch::channel(());
     for _ in 0..gate::CALLER_PERMITS {
@@ -219,18 +237,18 @@ async fn lists_and_rows_wait_for_a_read_permit() {
     }
     let patience = std::time::Duration::from_millis(50);
     assert!(
-        tokio::time::timeout(patience, limits.scope(None, store.list(None)))
+        tokio::time::timeout(patience, limits.scope(None, store.list(Caller::Owner)))
             .await
             .is_err()
     );
     assert!(
-        tokio::time::timeout(patience, limits.scope(None, store.row(None, name)))
+        tokio::time::timeout(patience, limits.scope(None, store.row(Caller::Owner, name)))
             .await
             .is_err()
     );
     drop(finish);
     assert_eq!(
-        limits.scope(None, store.list(None)).await.unwrap(),
-        [store.row(None, name).await.unwrap()]
+        limits.scope(None, store.list(Caller::Owner)).await.unwrap(),
+        [store.row(Caller::Owner, name).await.unwrap()]
     );
 }

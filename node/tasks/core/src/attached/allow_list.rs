@@ -18,7 +18,7 @@ pub struct AllowList(pub Vec<Allowed>);
 #[schemars(extend("pattern" = "^(anyone|owner|ftns1[02-9ac-hj-np-z]{38})$"))]
 pub enum Allowed {
     Anyone,
-    /// The owner of the agent's node, but not the node's tokens, logins and agents.
+    /// The owner of the agent's node, but not the node's tokens, logins, agents and jobs.
     Owner,
     Account(AccountId),
 }
@@ -38,8 +38,8 @@ impl AllowList {
         caller == owner || self.allows_delegates_of(caller)
     }
 
-    /// Returns whether the tokens, logins and agents that use the account `caller` may call the
-    /// agent. They are not the owner, so the list must name even the account of the agent's own
+    /// Returns whether the tokens, logins, agents and jobs that use the account `caller` may call
+    /// the agent. They are not the owner, so the list must name even the account of the agent's own
     /// node.
     pub fn allows_delegates_of(&self, caller: &AccountId) -> bool {
         self.allows_anyone() || self.0.contains(&Allowed::Account(*caller))

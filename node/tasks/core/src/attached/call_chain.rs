@@ -4,11 +4,13 @@ use borsh::{BorshDeserialize, BorshSerialize};
 use mesh30k_ledger::types::{AgentId, TimeMs};
 use mesh30k_types::failure::Failure;
 
+use crate::caller::CallerKind;
+
 /// Maximum number of agents that may wait for one call, directly or through each other.
 pub const CALL_DEPTH_MAX: usize = 8;
 
 /// Who waits for a call, and for how long.
-#[derive(Clone, Debug, Default, PartialEq, Eq, BorshSerialize, BorshDeserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize)]
 pub struct CallChain {
     /// The time until the requester gives up, in milliseconds. It is relative, because the nodes'
     /// clocks may differ.
@@ -20,9 +22,8 @@ pub struct CallChain {
     /// True if the requester takes an accepted order for a started one, so that a busy host must
     /// refuse it.
     pub must_not_queue: bool,
-    /// True if a token, a login or an agent made the call, and not the owner of the requester's
-    /// node.
-    pub is_delegated: bool,
+    /// Who made the call on the requester's node.
+    pub caller: CallerKind,
 }
 
 impl CallChain {
@@ -61,7 +62,10 @@ mod tests {
     fn chain_has_a_maximum_depth() {
         let chain = |depth| CallChain {
             callers: vec![AgentId(1); depth],
-            ..CallChain::default()
+            remaining_ms: None,
+            at_most_once: false,
+            must_not_queue: false,
+            caller: CallerKind::Owner,
         };
         chain(CALL_DEPTH_MAX).check_depth().unwrap();
         chain(CALL_DEPTH_MAX + 1).check_depth().unwrap_err();

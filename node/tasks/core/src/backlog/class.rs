@@ -87,7 +87,7 @@ impl Class {
             options.fail_if_frozen,
             is_batch,
         ));
-        let payment = encode(&(submission.rate_max, submission.token.is_some()));
+        let payment = encode(&(submission.rate_max, submission.submitter.payer().is_token()));
         let needs = Hash::derive("mesh30k backlog demand v1", &[&needs, &purpose]);
         let program = Hash::derive(
             "mesh30k backlog class v1",

@@ -6,6 +6,7 @@ use std::fmt;
 use mesh30k_ledger::codec::encode;
 use mesh30k_ledger::types::Hash;
 
+use crate::caller::Payer;
 use crate::record::Submission;
 use crate::spec::{PartSpec, Program, TaskOptions, TaskSpec};
 
@@ -43,8 +44,7 @@ pub enum TaskKind {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Weight {
     pub kind: TaskKind,
-    /// The token that submitted the task.
-    pub token: Option<Hash>,
+    pub payer: Payer,
     pub bytes: u64,
     /// True for a WASI program.
     pub is_sandboxed: bool,
@@ -106,8 +106,8 @@ impl Occupancy {
         };
         let total_of =
             |token: Option<Hash>| self.0.get(&(kind, token)).copied().unwrap_or_default();
-        if weight.token.is_some() {
-            fits("this token", total_of(weight.token), TOKEN_QUARTERS)?;
+        if let Payer::Token(token) = weight.payer {
+            fits("this token", total_of(Some(token)), TOKEN_QUARTERS)?;
             fits(
                 "all tokens",
                 self.total_of_tokens(kind),
@@ -172,7 +172,7 @@ impl Weight {
         let spec = &submission.spec;
         Self {
             kind: TaskKind::of(&spec.options),
-            token: submission.token.map(|(token, _)| token),
+            payer: submission.submitter.payer(),
             bytes: Self::memory_bytes(spec).saturating_add(lease_bytes as u64),
             is_sandboxed: matches!(spec.program, Program::Wasm(_)),
         }
@@ -224,8 +224,11 @@ impl Weight {
     }
 
     /// Returns the task's token, if any, and `None` for the whole node.
-    fn holders(self) -> impl Iterator<Item = Option<Hash>> {
-        self.token.map(Some).into_iter().chain([None])
+    fn holders(self) -> Vec<Option<Hash>> {
+        match self.payer {
+            Payer::NodeAccount => vec![None],
+            Payer::Token(token) => vec![Some(token), None],
+        }
     }
 }
 

@@ -6,6 +6,7 @@ use proptest::prelude::*;
 use super::actions::{HEAD_START_MS, PAID_DRIVERS_MAX, PROBES_MAX, STARTING_MAX};
 use super::window::DEMANDS_MAX;
 use super::*;
+use crate::caller::Payer;
 use crate::dispatch::Coverage;
 use crate::recent_failures::RecentFailures;
 use crate::record::tests::submission;
@@ -358,14 +359,14 @@ fn commands_with_equal_resources_share_a_demand() {
 fn many_tokens_leave_room_for_the_owner() {
     let own = Weight {
         kind: TaskKind::Queued,
-        token: None,
+        payer: Payer::NodeAccount,
         bytes: 256 << 20,
         is_sandboxed: false,
     };
     let mut occupancy = Occupancy::default();
     for token in 0..8 {
         let weight = Weight {
-            token: Some(Hash([token; 32])),
+            payer: Payer::Token(Hash([token; 32])),
             ..own
         };
         if occupancy.check(weight).is_ok() {
@@ -379,7 +380,7 @@ fn many_tokens_leave_room_for_the_owner() {
 fn full_token_leaves_room_for_the_owner_and_for_nested_calls() {
     let weight = Weight {
         kind: TaskKind::Queued,
-        token: Some(Hash::ZERO),
+        payer: Payer::Token(Hash::ZERO),
         bytes: 100,
         is_sandboxed: true,
     };
@@ -392,7 +393,7 @@ fn full_token_leaves_room_for_the_owner_and_for_nested_calls() {
     );
     occupancy
         .check(Weight {
-            token: None,
+            payer: Payer::NodeAccount,
             ..weight
         })
         .unwrap();
@@ -404,7 +405,7 @@ fn full_token_leaves_room_for_the_owner_and_for_nested_calls() {
         .unwrap();
     occupancy
         .check(Weight {
-            token: None,
+            payer: Payer::NodeAccount,
             bytes: 1 << 30,
             ..weight
         })

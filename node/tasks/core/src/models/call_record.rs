@@ -6,6 +6,7 @@ use mesh30k_types::failure::{Failure, FailureCode};
 use serde::{Deserialize, Serialize};
 
 use super::MODEL_ID_BYTES_MAX;
+use crate::caller::Caller;
 use crate::status::{Bill, ModelCallStatus, TaskState, TaskStatus};
 
 /// Maximum length of the text of a failure, in bytes.
@@ -16,8 +17,7 @@ const DETAIL_BYTES_MAX: usize = 512;
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct CallRecord {
     pub id: Hash,
-    /// The spending token that made the call, or `None` for the node's owner.
-    pub token: Option<Hash>,
+    pub caller: Caller,
     pub served: ModelCallStatus,
     /// The price of the billed tokens.
     pub cost: Uftns,
@@ -42,10 +42,10 @@ pub struct CallRecord {
 
 impl CallRecord {
     /// Returns the record of a call that starts `now`.
-    pub fn new(id: Hash, token: Option<Hash>, model: &str, now: TimeMs) -> Self {
+    pub fn new(id: Hash, caller: Caller, model: &str, now: TimeMs) -> Self {
         Self {
             id,
-            token,
+            caller,
             served: ModelCallStatus::default(),
             cost: Uftns::ZERO,
             waived_premium: Uftns::ZERO,

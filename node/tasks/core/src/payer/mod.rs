@@ -1,8 +1,8 @@
 //! The payer: opens, releases and cancels escrows, for tasks and for model calls.
 //!
-//! A [`Payer`] is a reconciliation loop for one goal. It compares the goal with the ledger, and
-//! submits a transaction only if something is missing. A new payer can therefore continue after a
-//! crash, from what its *owner* has stored. The owner is a task, or the node's debt to a model's
+//! An [`EscrowPayer`] is a reconciliation loop for one goal. It compares the goal with the ledger,
+//! and submits a transaction only if something is missing. A new payer can therefore continue after
+//! a crash, from what its *owner* has stored. The owner is a task, or the node's debt to a model's
 //! host.
 //!
 //! # Invariants
@@ -49,13 +49,13 @@ const RELEASE_MS: u64 = 300_000;
 /// A deadline that allows no retry.
 const AT_ONCE: Option<TimeMs> = Some(TimeMs(0));
 
-/// What the driver must do before it calls [`Payer::step`] again.
+/// What the driver must do before it calls [`EscrowPayer::step`] again.
 #[derive(Clone, Debug)]
 pub enum Action {
     /// Give this event to the owner. A crash may lose it, together with all later ones.
     Record(Box<Event>),
-    /// Give this operation to the wallet. Call [`Payer::on_signed`] for each signature, and then
-    /// [`Payer::on_answer`].
+    /// Give this operation to the wallet. Call [`EscrowPayer::on_signed`] for each signature, and
+    /// then [`EscrowPayer::on_answer`].
     Submit(Box<Operation>),
     /// Back off after a failure.
     Wait { delay_ms: u64, cause: Failure },
@@ -104,7 +104,7 @@ enum Goal {
     },
 }
 
-/// The stage of [`Payer::purchase`], with what the next stage needs.
+/// The stage of [`EscrowPayer::purchase`], with what the next stage needs.
 #[derive(Clone, Debug)]
 enum Purchase {
     Opening(Box<TaskReceipt>),
@@ -123,7 +123,7 @@ enum Progress {
 
 /// The state machine of one goal. All times are on the wall clock.
 #[derive(Debug)]
-pub struct Payer {
+pub struct EscrowPayer {
     goal: Goal,
     purchase: Option<Purchase>,
     deadline: Option<TimeMs>,
@@ -139,7 +139,7 @@ pub struct Payer {
     actions: VecDeque<Action>,
 }
 
-impl Payer {
+impl EscrowPayer {
     /// Opens an escrow. After a failure, it may still open unless [`Event::EscrowClosed`] was
     /// recorded.
     pub fn open(open: EscrowOpen) -> Self {

@@ -18,6 +18,7 @@ use mesh30k_types::time::MeshTimeUs;
 use serde::{Deserialize, Serialize};
 
 use crate::attached::Usage;
+use crate::caller::{Caller, Payer};
 use crate::funds::EscrowSize;
 use crate::group::PartStart;
 use crate::order::{Slot, native_module};
@@ -48,8 +49,9 @@ pub struct Submission {
     /// The highest rate that the task accepts from a host.
     pub rate_max: Uftns,
     pub max_cost: Uftns,
-    /// The spending token that submitted the task, and the amount that it was charged in advance.
-    pub token: Option<(Hash, Uftns)>,
+    pub submitter: Caller,
+    /// What the submitter's token was charged in advance.
+    pub advance: Uftns,
     /// The name of that token, which outlives its revocation. An attached agent's calls have none.
     pub token_name: Option<AgentName>,
 }
@@ -76,11 +78,6 @@ impl Submission {
             node: self.requester,
             token: self.token_name,
         }
-    }
-
-    /// Returns whether a token, a login or an agent submitted the task, and not the node's owner.
-    pub const fn is_delegated(&self) -> bool {
-        self.token.is_some() || self.spec.options.is_delegated
     }
 
     /// Returns how the task is verified. The node fills this in when it accepts the task.
@@ -111,7 +108,7 @@ impl Submission {
             Program::Native(program) => program.is_idempotent.then(|| program.job(part).hash()),
             Program::Agent(_) => None,
         }?;
-        let Some((token, _)) = self.token else {
+        let Payer::Token(token) = self.submitter.payer() else {
             return Some(job);
         };
         Some(Hash::derive(

@@ -9,6 +9,7 @@ use mesh30k_types::output::Exit;
 use mesh30k_types::test_support::{context, key};
 
 use super::*;
+use crate::caller::Caller;
 use crate::funds::{EscrowSize, Need, Step};
 use crate::order::Slot;
 use crate::schedule::CandidateId;
@@ -47,7 +48,8 @@ pub(crate) fn submission() -> Submission {
         rate_max: limit,
         max_cost: limit,
         sequence: 0,
-        token: None,
+        submitter: Caller::Owner,
+        advance: Uftns::ZERO,
         token_name: None,
     }
 }

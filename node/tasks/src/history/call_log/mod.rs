@@ -14,8 +14,8 @@ use std::ops::RangeInclusive;
 use std::time::Duration;
 
 use mesh30k_ledger::types::{Hash, TimeMs};
+use mesh30k_tasks_core::caller::{Caller, Payer};
 use mesh30k_tasks_core::models::CallRecord;
-use mesh30k_tokens::TokenId;
 use mesh30k_types::failure::Failure;
 use tokio::sync::watch;
 
@@ -37,8 +37,8 @@ pub struct CallLog(watch::Sender<Calls>);
 struct Calls {
     /// The records by sequence number.
     records: BTreeMap<u64, CallRecord>,
-    /// The sequence numbers of each token's records. No set is empty.
-    by_token: BTreeMap<Option<TokenId>, BTreeSet<u64>>,
+    /// The sequence numbers of each payer's records. No set is empty.
+    by_payer: BTreeMap<Payer, BTreeSet<u64>>,
     /// The version of the latest change to any record.
     version: u64,
     /// The latest version for which a call waits.
@@ -65,7 +65,7 @@ impl CallLog {
         let version = now.0.saturating_mul(1_000);
         let mut calls = Calls {
             records: BTreeMap::new(),
-            by_token: BTreeMap::new(),
+            by_payer: BTreeMap::new(),
             version,
             awaited: version,
             stored: Some(version),
@@ -83,7 +83,7 @@ impl CallLog {
 
     /// Adds a call that starts `now`.
     #[must_use]
-    pub fn begin(&self, token: Option<TokenId>, model: &str, now: TimeMs) -> LoggedCall {
+    pub fn begin(&self, caller: Caller, model: &str, now: TimeMs) -> LoggedCall {
         let mut number = 0;
         self.0.send_modify(|calls| {
             number = calls
@@ -94,7 +94,7 @@ impl CallLog {
                 "mesh30k model call id v1",
                 &[&number.to_le_bytes(), &now.0.to_le_bytes()],
             );
-            let mut record = CallRecord::new(id, token, model, now);
+            let mut record = CallRecord::new(id, caller, model, now);
             calls.version += 1;
             record.version = calls.version;
             calls.shrink_to(CALLS_MAX - 1);
@@ -162,8 +162,8 @@ impl CallLog {
 
 impl Calls {
     fn insert(&mut self, number: u64, record: CallRecord) {
-        self.by_token
-            .entry(record.token)
+        self.by_payer
+            .entry(record.caller.payer())
             .or_default()
             .insert(number);
         self.records.insert(number, record);
@@ -173,12 +173,12 @@ impl Calls {
         while self.records.len() > count && self.evict().is_some() {}
     }
 
-    /// Removes a call of the token that has the most, so that one token cannot evict the history of
+    /// Removes a call of the payer that has the most, so that one token cannot evict the history of
     /// the others. Its oldest call that has ended goes first.
     fn evict(&mut self) -> Option<CallRecord> {
-        let tokens = self.by_token.iter_mut();
-        let (&token, numbers) =
-            tokens.max_by_key(|(_, numbers)| (numbers.len(), Reverse(numbers.first().copied())))?;
+        let payers = self.by_payer.iter_mut();
+        let (&payer, numbers) =
+            payers.max_by_key(|(_, numbers)| (numbers.len(), Reverse(numbers.first().copied())))?;
         let has_ended = |number: &u64| {
             self.records
                 .get(number)
@@ -191,7 +191,7 @@ impl Calls {
             .or(numbers.first().copied())?;
         numbers.remove(&number);
         if numbers.is_empty() {
-            self.by_token.remove(&token);
+            self.by_payer.remove(&payer);
         }
         self.records.remove(&number)
     }

@@ -40,7 +40,7 @@ fn stored_text(store: &Store) -> String {
 }
 
 fn complete(log: &CallLog, model: &str) {
-    log.begin(None, model, NOW)
+    log.begin(Caller::Owner, model, NOW)
         .update(|call| call.end(TaskState::Done, NOW));
 }
 
@@ -49,7 +49,7 @@ fn restart_fails_a_running_call_and_keeps_its_token_host_and_cost() {
     let dir = tempfile::tempdir().unwrap();
     let store = Store::open(dir.path()).unwrap();
     let (mut writer, log) = Writer::open(&store, NOW);
-    let token = Some(Hash::of(b"ana"));
+    let token = Caller::Token(Hash::of(b"ana"));
     let running = log.begin(token, "tiny", NOW);
     writer.write().unwrap();
     running.update(|call| call.served.host = Some(NodeId(3)));
@@ -59,7 +59,7 @@ fn restart_fails_a_running_call_and_keeps_its_token_host_and_cost() {
     let after = restarted(&store);
     let [call] = after.within(&ALL_IDS).try_into().unwrap();
     assert_eq!(
-        (call.token, call.served.host, call.cost),
+        (call.caller, call.served.host, call.cost),
         (token, Some(NodeId(3)), Uftns(70))
     );
     assert!(call.version > log.within(&ALL_IDS)[0].version);
@@ -73,7 +73,7 @@ fn restart_fails_a_running_call_and_keeps_its_token_host_and_cost() {
 fn rejected_answer_fails_its_call_before_or_after_the_end() {
     let log = CallLog::restore(Vec::new(), NOW);
     let failure = Failure::failed("unusable");
-    let [early, late] = ["early", "late"].map(|model| log.begin(None, model, NOW));
+    let [early, late] = ["early", "late"].map(|model| log.begin(Caller::Owner, model, NOW));
     early.entry().reject(&failure);
     for (logged, state) in [(&early, TaskState::Cancelled), (&late, TaskState::Done)] {
         logged.update(|call| call.cost = Uftns(70));
@@ -96,7 +96,7 @@ fn error_that_quotes_the_prompt_is_not_stored() {
     let store = Store::open(dir.path()).unwrap();
     let (mut writer, log) = Writer::open(&store, NOW);
     let failure = Failure::invalid("cannot parse `my secret`");
-    log.begin(None, "tiny", NOW)
+    log.begin(Caller::Owner, "tiny", NOW)
         .update(|call| call.fail(&failure, NOW));
     writer.write().unwrap();
     assert_eq!(listed(&log)[0].failure, Some(failure));
@@ -112,7 +112,7 @@ fn flood_of_calls_is_bounded_and_does_not_evict_a_running_call() {
     let dir = tempfile::tempdir().unwrap();
     let store = Store::open(dir.path()).unwrap();
     let (mut writer, log) = Writer::open(&store, NOW);
-    let _running = log.begin(None, "slow", NOW);
+    let _running = log.begin(Caller::Owner, "slow", NOW);
     let longest_in_json = "\"".repeat(10_000);
     let ids = |log: &CallLog| listed(log).iter().map(|call| call.id).collect::<Vec<_>>();
     for _ in 0..6 {
@@ -129,9 +129,9 @@ fn flood_of_calls_is_bounded_and_does_not_evict_a_running_call() {
 fn flood_by_one_token_evicts_only_its_own_calls() {
     let log = CallLog::restore(Vec::new(), NOW);
     complete(&log, "owner");
-    drop(log.begin(Some(Hash::of(b"ana")), "quiet", NOW));
+    drop(log.begin(Caller::Token(Hash::of(b"ana")), "quiet", NOW));
     for _ in 0..CALLS_MAX {
-        drop(log.begin(Some(Hash::of(b"ben")), "flood", NOW));
+        drop(log.begin(Caller::Token(Hash::of(b"ben")), "flood", NOW));
     }
     let labels: Vec<_> = listed(&log).into_iter().map(|call| call.label).collect();
     assert_eq!(labels[CALLS_MAX - 3..], ["flood", "quiet", "owner"]);
@@ -169,7 +169,7 @@ fn damaged_journal_is_not_read() {
 #[test]
 fn long_poll_ends_only_when_its_own_call_changes() {
     let log = CallLog::restore(Vec::new(), NOW);
-    let running = log.begin(None, "slow", NOW);
+    let running = log.begin(Caller::Owner, "slow", NOW);
     let call = log.within(&ALL_IDS).remove(0);
     let mut changed = pin!(log.changed(call.id, call.version));
     complete(&log, "other");

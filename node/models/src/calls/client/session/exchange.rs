@@ -1,6 +1,7 @@
 //! The messages of one call to its host, and their retries during a network gap.
 
 use mesh30k_runtime::request::Request;
+use mesh30k_tasks_core::caller::Payer;
 use mesh30k_tasks_core::models::{
     FIRST_PIECE_BYTES, INLINE_BYTES_MAX, next_piece_bytes, transfer_time_max,
 };
@@ -35,15 +36,16 @@ impl Attempt<'_> {
         let is_inline = call.body.len() <= INLINE_BYTES_MAX;
         let services = &shared.context.services;
         let shares_names = services.kind().is_membership_closed();
+        let token = match call.caller.payer() {
+            Payer::NodeAccount => None,
+            Payer::Token(token) => services.tokens.row(token).map(|row| row.name),
+        };
         let open = Open {
             terms: self.server.terms,
             name: self.server.name,
             endpoint: call.endpoint,
-            is_delegated: call.is_delegated,
-            token: call
-                .token
-                .and_then(|token| services.tokens.row(token))
-                .map(|row| row.name),
+            caller: call.caller.kind(),
+            token,
             purpose: self.session.purpose(),
             listed: shares_names
                 .then(|| listed_file(&shared.catalog, self.server.name))

@@ -101,7 +101,7 @@ fn failed_purchase_keeps_the_code_of_its_cause() {
             reserve: Uftns::ZERO,
             slots: 1,
         };
-        let mut payer = Payer::purchase(opening(size), &receipt());
+        let mut payer = EscrowPayer::purchase(opening(size), &receipt());
         let result = loop {
             match payer.step(chain.now, &chain) {
                 Action::Submit(_) => {
@@ -118,7 +118,7 @@ fn failed_purchase_keeps_the_code_of_its_cause() {
 }
 
 /// Returns a ledger without random faults, and a payer that buys one part on it.
-fn purchase_without_faults() -> (Chain, Payer) {
+fn purchase_without_faults() -> (Chain, EscrowPayer) {
     let mut chain = Chain::new(0);
     chain.dice.severity = 0;
     let size = EscrowSize {
@@ -128,7 +128,7 @@ fn purchase_without_faults() -> (Chain, Payer) {
     };
     let mut receipt = receipt();
     receipt.report.part = 0;
-    (chain, Payer::purchase(opening(size), &receipt))
+    (chain, EscrowPayer::purchase(opening(size), &receipt))
 }
 
 #[test]

@@ -11,7 +11,7 @@ use mesh30k_types::failure::Failure;
 
 use super::chain::{Chain, VALIDITY_MS};
 use crate::funds::{EscrowSize, LateOpening, Need, Step};
-use crate::payer::{Action, Answer, Payer};
+use crate::payer::{Action, Answer, EscrowPayer};
 use crate::record::{Accepted, Event, PartState, Submission, TaskRecord};
 use crate::status::TaskState;
 
@@ -52,7 +52,7 @@ pub(super) struct Node {
     written: usize,
     synced: usize,
     model_escrows: BTreeSet<EscrowId>,
-    payers: BTreeMap<Role, (Payer, Phase)>,
+    payers: BTreeMap<Role, (EscrowPayer, Phase)>,
     signatures: u64,
 }
 
@@ -100,7 +100,7 @@ impl Node {
         };
         self.start(
             Role::Call(work),
-            Payer::purchase(opening(size), &self.receipt(work, 0)),
+            EscrowPayer::purchase(opening(size), &self.receipt(work, 0)),
         );
     }
 
@@ -132,7 +132,10 @@ impl Node {
             .for_each(|(at, event)| self.record.apply(*at, event.clone()));
         self.payers.clear();
         for id in self.model_escrows.clone() {
-            self.start(Role::Recovering(id), Payer::cancel(id, self.chain.now));
+            self.start(
+                Role::Recovering(id),
+                EscrowPayer::cancel(id, self.chain.now),
+            );
         }
     }
 
@@ -153,7 +156,7 @@ impl Node {
             });
         } else if !escrows.is_empty() {
             for (id, signed) in escrows {
-                self.start(Role::Settling(id), Payer::cancel(id, signed));
+                self.start(Role::Settling(id), EscrowPayer::cancel(id, signed));
             }
         } else if self.is_paying() {
             self.release_accepted_parts();
@@ -183,7 +186,7 @@ impl Node {
     fn release_accepted_parts(&mut self) {
         for part in 0..PARTS as u32 {
             if let Some(payer) =
-                Payer::release(part, &self.record.parts()[part as usize], self.chain.now)
+                EscrowPayer::release(part, &self.record.parts()[part as usize], self.chain.now)
             {
                 self.start(Role::Part(part), payer);
             }
@@ -207,7 +210,7 @@ impl Node {
         match self.record.funds.opened_late(room, &self.chain) {
             Ok(Some(LateOpening::Adopt(id))) => return self.log(Event::EscrowOpened { id }),
             Ok(Some(LateOpening::Cancel(id))) => {
-                return self.start(Role::Funding, Payer::try_cancel(id, self.chain.now));
+                return self.start(Role::Funding, EscrowPayer::try_cancel(id, self.chain.now));
             }
             Ok(None) => {}
             Err(_) => return,
@@ -241,15 +244,17 @@ impl Node {
                 }
                 self.record.funds.give_back(&slot);
             }
-            Step::Open(size) => self.start(Role::Funding, Payer::open(opening(size))),
-            Step::Close(id) => self.start(Role::Funding, Payer::try_cancel(id, self.chain.now)),
+            Step::Open(size) => self.start(Role::Funding, EscrowPayer::open(opening(size))),
+            Step::Close(id) => {
+                self.start(Role::Funding, EscrowPayer::try_cancel(id, self.chain.now))
+            }
             Step::Wait => {}
             Step::Short => self.log(Event::Cancelling),
         }
     }
 
     /// Returns the next phase, or `None` if the payer has finished.
-    fn drive_payer(&mut self, role: Role, payer: &mut Payer, phase: Phase) -> Option<Phase> {
+    fn drive_payer(&mut self, role: Role, payer: &mut EscrowPayer, phase: Phase) -> Option<Phase> {
         let now = self.chain.now;
         match phase {
             Phase::Submitted { tx, at, operation } => {
@@ -292,7 +297,7 @@ impl Node {
         Some(phase)
     }
 
-    fn sign(&mut self, role: Role, payer: &mut Payer, operation: Box<Operation>) -> Phase {
+    fn sign(&mut self, role: Role, payer: &mut EscrowPayer, operation: Box<Operation>) -> Phase {
         self.signatures += 1;
         let tx = Hash::of(&self.signatures.to_le_bytes());
         let now = self.chain.now;
@@ -321,7 +326,7 @@ impl Node {
     fn follow(
         &mut self,
         role: Role,
-        payer: &mut Payer,
+        payer: &mut EscrowPayer,
         tx: TxId,
         at: TimeMs,
         operation: Box<Operation>,
@@ -358,7 +363,7 @@ impl Node {
         true
     }
 
-    fn start(&mut self, role: Role, payer: Payer) {
+    fn start(&mut self, role: Role, payer: EscrowPayer) {
         self.payers.entry(role).or_insert((
             payer,
             Phase::Sleeping {
