@@ -271,18 +271,18 @@ impl Simulator<'_> {
             ..spec
         };
 
-        // A token has not uploaded the files of its samples, and must not read their tasks. So
-        // these local tasks get the rights of a login.
+        // The samples of a proposal must not get the owner's rights. They are local and free, and
+        // their tasks are not the token's to read, so they run like those of a login.
         let submitter = if self.is_proposal {
             Caller::Login
         } else {
             Caller::Owner
         };
-        let task = self
-            .services
-            .tasks
-            .submit(NewTask::new(spec, submitter))
-            .await?;
+        let new = NewTask {
+            has_inputs_of_node: true,
+            ..NewTask::new(spec, submitter)
+        };
+        let task = self.services.tasks.submit(new).await?;
 
         let mut archives = Vec::new();
         let status = task.settled().await;

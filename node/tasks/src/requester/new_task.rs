@@ -16,6 +16,8 @@ pub struct NewTask {
     pub submitter: Caller,
     /// The contents of the blobs that `spec` names and that are not in the blob store yet.
     pub inline_inputs: Arc<[Vec<u8>]>,
+    /// Whether the node has stored the inputs itself, so that the submitter has not uploaded them.
+    pub has_inputs_of_node: bool,
     /// Whether the task runs on this node, where work is free, if the token or the node's account
     /// cannot pay.
     pub has_free_fallback: bool,
@@ -31,6 +33,7 @@ impl NewTask {
             spec,
             submitter,
             inline_inputs: Arc::default(),
+            has_inputs_of_node: false,
             has_free_fallback: false,
             skipped_agents: BTreeSet::new(),
         }

@@ -37,7 +37,9 @@ use super::resume::{protect_blobs, resume, start_backlog};
 use super::retention::{RetainedTasks, keep_inputs_for_retry};
 use super::secret_file::SecretFile;
 use super::stored_task::StoredTask;
-use super::submission::{AgentSearch, find_agents, prepare, store_inputs, sync_inputs};
+use super::submission::{
+    AgentSearch, find_agents, lease_inputs, prepare, store_inputs, sync_inputs,
+};
 use super::task::Task;
 use super::token_rights::{advance, authorize, check_program, lease_own_inputs};
 use super::turns::Turns;
@@ -236,6 +238,7 @@ impl Tasks {
             mut spec,
             submitter,
             inline_inputs,
+            has_inputs_of_node,
             skipped_agents,
             ..
         } = new;
@@ -253,7 +256,11 @@ impl Tasks {
                 .map_err(|refusal| TaskError::Invalid(refusal.detail))?;
         }
         let inline = store_inputs(&self.context, inline_inputs).await?;
-        let inputs = lease_own_inputs(&self.context, submitter, &spec, &inline).await?;
+        let inputs = if has_inputs_of_node {
+            lease_inputs(&self.context, &spec, submitter).await?
+        } else {
+            lease_own_inputs(&self.context, submitter, &spec, &inline).await?
+        };
         let mut submission = prepare(&self.context, spec, &skipped_agents, submitter).await?;
         if payer.is_token() {
             self.check_balance(&submission)?;

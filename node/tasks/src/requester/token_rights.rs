@@ -14,6 +14,7 @@ use mesh30k_types::blob::BlobRef;
 use super::context::Context;
 use super::error::TaskError;
 use super::submission::{inputs_of, lease_inputs};
+use super::uploads::uploader;
 use crate::services::Services;
 
 /// Refuses a program that would call agents or models for a submitter who may not.
@@ -82,17 +83,19 @@ pub(super) fn advance(services: &Services, spec: &TaskSpec) -> Uftns {
     }
 }
 
-/// Leases the inputs of a task. A token must have uploaded each of them, or have sent it `inline`
-/// with the task.
+/// Leases the inputs of a task. Anyone but the owner must have uploaded each of them, or have sent
+/// it `inline` with the task.
 pub(super) async fn lease_own_inputs(
     context: &Context,
     submitter: Caller,
     spec: &TaskSpec,
     inline: &[Lease],
 ) -> Result<Vec<Lease>, TaskError> {
-    let Payer::Token(token) = submitter.payer() else {
+    if submitter.has_owner_rights() {
         return lease_inputs(context, spec, submitter).await;
-    };
+    }
+
+    let token = uploader(submitter);
     let inline: BTreeSet<BlobRef> = inline.iter().map(Lease::blob).collect();
     let is_own = |blob: &BlobRef| inline.contains(blob) || context.uploads.owns(token, blob);
     // One error for both cases, without a hash, so that it does not reveal which files other people
@@ -116,7 +119,9 @@ pub(super) async fn lease_own_inputs(
     if !inputs.iter().all(is_own) {
         return Err(not_uploaded());
     }
-    context.uploads.admit(token, &inputs)?;
+    if submitter.payer().is_token() {
+        context.uploads.admit(token, &inputs)?;
+    }
     Ok(leases)
 }
 

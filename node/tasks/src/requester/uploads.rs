@@ -1,4 +1,4 @@
-//! Access control and storage quotas for the blobs of tokens.
+//! Access control and storage quotas for the blobs of tokens and logins.
 //!
 //! All people of a node share its blob store, and a hash is not a secret. A token may therefore
 //! name a blob only after it has sent the content itself (proof of ownership). No answer reveals
@@ -36,6 +36,8 @@ const FORMAT: Format = Format {
 const COMPACTED_RECORDS_MIN: usize = 4_096;
 /// By default, this many tokens together can fill the blob store.
 const DEFAULT_SHARES: u64 = 4;
+/// All dashboard logins count as one token with this id, and have the default quota.
+const LOGINS: TokenId = Payer::NodeAccount.namespace();
 
 /// A token, and a blob whose content it has sent.
 type Proof = (TokenId, BlobRef);
@@ -131,11 +133,8 @@ impl Uploads {
         if caller.has_owner_rights() {
             return Ok(self.blobs.prepare_upload(blobs).await?);
         }
-        // A login has no record of its uploads, and must not protect blobs outside its quota.
-        let Payer::Token(token) = caller.payer() else {
-            return Ok(blobs);
-        };
 
+        let token = uploader(caller);
         let wanted = BTreeSet::from_iter(blobs);
         self.check_room(token, &wanted)?;
         let (proven, unproven): (BTreeSet<_>, _) =
@@ -160,13 +159,17 @@ impl Uploads {
         if caller.has_owner_rights() {
             return Ok(self.blobs.upload(body).await?);
         }
-        let Payer::Token(token) = caller.payer() else {
-            return self.upload_as_login(body).await;
-        };
 
-        let blob = self
+        let token = uploader(caller);
+        let stored = self
             .upload_within(token, self.limit_bytes(token)?, body)
-            .await?;
+            .await;
+        let blob = match stored {
+            Err(UploadError::Quota(exceeded)) if token == LOGINS => {
+                Err(UploadError::LoginQuota(exceeded))
+            }
+            stored => stored,
+        }?;
         let uploads = self.clone();
         // A disconnect must not leave the blob unrecorded.
         gate::exempt(blocking(move || uploads.record((token, blob)))).await?;
@@ -196,21 +199,6 @@ impl Uploads {
             );
         }
         Ok(blobs)
-    }
-
-    /// All logins share the default quota of one token.
-    async fn upload_as_login<E: Display>(
-        &self,
-        body: impl Stream<Item = Result<Bytes, E>> + Unpin,
-    ) -> Result<BlobRef, UploadError> {
-        let logins = Hash::derive("mesh30k login uploads v1", &[]);
-        match self
-            .upload_within(logins, self.default_limit_bytes(), body)
-            .await
-        {
-            Err(UploadError::Quota(exceeded)) => Err(UploadError::LoginQuota(exceeded)),
-            stored => stored,
-        }
     }
 
     async fn upload_within<E: Display>(
@@ -319,6 +307,10 @@ impl Uploads {
     }
 
     fn limit_bytes(&self, token: TokenId) -> Result<u64, UploadError> {
+        if token == LOGINS {
+            return Ok(self.default_limit_bytes());
+        }
+
         let rights = self.tokens.job_rights(token).ok_or(UploadError::Revoked)?;
         Ok(rights
             .storage_bytes
@@ -352,7 +344,7 @@ impl Uploads {
             compacted,
             quotas,
         } = state;
-        let is_valid = |token: &TokenId| self.tokens.row(*token).is_some();
+        let is_valid = |token: &TokenId| *token == LOGINS || self.tokens.row(*token).is_some();
         for quota in quotas.values_mut() {
             quota.refresh(self);
         }
@@ -383,6 +375,14 @@ impl Uploads {
 
     fn state(&self) -> MutexGuard<'_, State> {
         self.state.lock()
+    }
+}
+
+/// Returns the token under which the uploads of a caller without the owner's rights are recorded.
+pub(super) const fn uploader(caller: Caller) -> TokenId {
+    match caller.payer() {
+        Payer::NodeAccount => LOGINS,
+        Payer::Token(token) => token,
     }
 }
 

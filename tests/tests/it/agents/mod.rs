@@ -11,6 +11,7 @@ use mesh30k_ledger::types::NodeId;
 use mesh30k_tests::cli::{Background, Shell};
 use mesh30k_tests::mesh::TestMesh;
 use mesh30k_tests::wait::{OUTCOME_TIMEOUT, wait_until};
+use mesh30k_types::blob::BlobRef;
 use rustix::process::Signal;
 use serde_json::{Value, json};
 
@@ -259,11 +260,16 @@ fn host_refuses_the_token_of_another_node(host: &Host, remote: &Shell, remote_ow
     }
 }
 
+/// Uploads a file as the dashboard does, without asking whether the node has it.
+fn upload(login: &ApiClient, mut bytes: &[u8]) -> BlobRef {
+    login.put_blob_stream(&mut bytes).unwrap()
+}
+
 fn login_cannot_pin_a_short_name(foreign: &AttachedRow, shell: &Shell, owner: &ApiClient) {
     let made: Value = owner.post("/v1/logins", &json!({})).unwrap();
     let login = owner.clone().with_token(made["token"].as_str().unwrap());
     let name = foreign.name;
-    let parts = json!([{ "stdin": owner.put_blob_bytes(b"?").unwrap() }]);
+    let parts = json!([{ "stdin": upload(&login, b"?") }]);
     let program = json!({ "agent": { "name": name, "owner": foreign.owner } });
     let spec = json!({ "id": "ef".repeat(32), "label": "", "program": program, "parts": parts, "options": {} });
     login.post::<_, Value>("/v1/tasks", &spec).unwrap();
@@ -278,10 +284,10 @@ fn login_cannot_pin_a_short_name(foreign: &AttachedRow, shell: &Shell, owner: &A
 fn login_has_limits_and_its_own_task_ids(owner: &ApiClient, node: NodeId) {
     let made: Value = owner.post("/v1/logins", &json!({})).unwrap();
     let login = owner.clone().with_token(made["token"].as_str().unwrap());
-    let module = owner.put_blob_bytes(b"\0asm\x01\0\0\0").unwrap();
+    let module = upload(&login, b"\0asm\x01\0\0\0");
     let limits = json!({ "fuel": 1_000_000, "memory_bytes": 1 << 20, "output_bytes": 1_025 << 20 });
     let program = json!({ "wasm": { "module": module, "args": ["large"], "limits": limits } });
-    let parts = json!([{ "stdin": owner.put_blob_bytes(b"?").unwrap() }]);
+    let parts = json!([{ "stdin": upload(&login, b"?") }]);
     let options = json!({ "hosts": [node] });
     let spec = json!({ "id": "ba".repeat(32), "label": "", "program": program, "parts": parts, "options": options });
     let task: Value = login.post("/v1/tasks", &spec).unwrap();
@@ -309,7 +315,7 @@ fn delegates_are_not_the_owner(host: &Host) {
     let call: Value = guest
         .post("/v1/calls", &json!({ "agent": "private", "input": "?" }))
         .unwrap();
-    let parts = json!([{ "name": "", "stdin": host.owner.put_blob_bytes(b"?").unwrap() }]);
+    let parts = json!([{ "name": "", "stdin": upload(&login, b"?") }]);
     let program = json!({ "agent": { "name": "private" } });
     let spec = json!({ "id": "ab".repeat(32), "label": "", "program": program, "parts": parts, "options": {} });
     let task: Value = login.post("/v1/tasks", &spec).unwrap();
