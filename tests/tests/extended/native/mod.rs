@@ -1,6 +1,7 @@
 //! Native jobs on a private mesh, with the commands that a user types.
 
 mod batch;
+mod callers;
 mod checkpoints;
 mod failures;
 mod host_data;
