@@ -189,7 +189,9 @@ impl ExitCode {
                 ..
             }) => Some(Self::of_failure(*code)),
             ClientError::Refused(_) => Some(Self::Refused),
-            ClientError::Unexpected { .. } | ClientError::File { .. } => None,
+            ClientError::Unexpected { .. } | ClientError::Encode(_) | ClientError::File { .. } => {
+                None
+            }
         }
     }
 

@@ -5,6 +5,7 @@ use std::thread;
 use std::time::Duration;
 
 use mesh30k_api::problem::STARTING;
+use mesh30k_api::routes;
 use mesh30k_client::{ApiClient, ClientError, Liveness};
 use mesh30k_config::running::RunningTestnet;
 use mesh30k_ledger::types::SpanMs;
@@ -59,7 +60,7 @@ pub(crate) fn first_responsive(testnet: &RunningTestnet) -> Result<ApiClient, Un
 ///
 /// `is_running` says whether the node's process exists, because it does not listen at once.
 pub(crate) fn wait_for_start(client: &ApiClient, is_running: &dyn Fn() -> bool) {
-    let is_starting = || match client.text("/readyz") {
+    let is_starting = || match client.call_text(routes::READINESS) {
         Err(ClientError::Refused(problem)) => problem.kind == STARTING,
         Err(ClientError::Unreachable { .. }) => is_running(),
         _ => false,

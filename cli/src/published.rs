@@ -9,6 +9,7 @@ use std::collections::BTreeMap;
 use anyhow::{Context as _, Result, bail, ensure};
 use mesh30k_api::blobs::BlobPin;
 use mesh30k_api::market::{ListingRow, ListingsQuery, program_name};
+use mesh30k_api::routes;
 use mesh30k_client::{ApiClient, ClientError};
 use mesh30k_ledger::key_policy::KeyPolicy;
 use mesh30k_ledger::types::{AccountId, Hash, NodeId, Skill};
@@ -73,7 +74,7 @@ impl Published {
     }
 
     fn newest(client: &ApiClient, query: &ListingsQuery) -> Result<Option<Self>, ClientError> {
-        let rows = client.listings(query)?.rows;
+        let rows = client.call(routes::LISTINGS.query(query))?.rows;
         Ok(rows
             .into_iter()
             .max_by_key(|row| (row.record.published_at, row.id))
@@ -182,7 +183,7 @@ pub(crate) fn operators_names(client: &ApiClient) -> Result<Vec<AgentName>, Clie
     };
     let mut names = Vec::new();
     for name in client
-        .listings(&query)?
+        .call(routes::LISTINGS.query(&query))?
         .rows
         .iter()
         .filter_map(|row| program_name(&row.record))

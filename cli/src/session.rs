@@ -12,7 +12,8 @@ use std::time::Duration;
 
 use anyhow::{Context as _, Result, ensure};
 use clap::Args;
-use mesh30k_api::members::{MemberList, MemberRow};
+use mesh30k_api::members::MemberRow;
+use mesh30k_api::routes;
 use mesh30k_client::signing_key::SigningKey;
 use mesh30k_client::ssh_agent::SshAgentKey;
 use mesh30k_client::urls::{node_host_and_port, with_scheme};
@@ -207,7 +208,7 @@ impl Session {
     /// is running.
     fn try_members(&self) -> Result<&[MemberRow], ClientError> {
         let members = self.members.get_or_init(|| match self.client() {
-            Ok(client) => Ok(client.get::<MemberList>("/v1/members")?.members),
+            Ok(client) => Ok(client.call(routes::MEMBERS)?.members),
             Err(_) => Ok(Vec::new()),
         });
         members.as_deref().map_err(Clone::clone)
@@ -445,7 +446,10 @@ impl Session {
         let Some(member) = member else {
             return self.public(name);
         };
-        let policy = self.client()?.account_keys(&member.account)?.policy;
+        let policy = self
+            .client()?
+            .call(routes::ACCOUNT_KEYS.at(&member.account))?
+            .policy;
         policy
             .and_then(|policy| policy.keys.first().copied())
             .with_context(|| format!("the key of {name} is not known yet"))

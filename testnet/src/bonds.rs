@@ -6,7 +6,8 @@
 use std::time::Duration;
 
 use anyhow::{Context as _, Result};
-use mesh30k_api::stakes::StakeAnswer;
+use mesh30k_api::routes;
+use mesh30k_api::stakes::Owner;
 use mesh30k_client::wallet::Wallet;
 use mesh30k_client::{ApiClient, in_parallel};
 use mesh30k_ledger::features::staking::StakeRole;
@@ -34,9 +35,9 @@ pub fn bond_hosts(layout: &Layout) -> Result<()> {
 
 fn bond(node: &NodeLayout) -> Result<()> {
     let wallet = Wallet::open(ApiClient::new(&node.api_url()), node.account_key()?)?;
-    let answer: StakeAnswer = wallet
+    let answer = wallet
         .client()
-        .get(&format!("/v1/stakes/{}", wallet.account()))?;
+        .call(routes::STAKE.at(&Owner::Account(wallet.account())))?;
     if !answer.stake.record.bonded.contains_key(&StakeRole::Host) {
         wallet.execute(
             Operation::Bond(Bond {

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use anyhow::{Result, anyhow};
 use mesh30k_api::mesh::MeshTree;
+use mesh30k_api::routes;
 use mesh30k_api::status::Status;
 use mesh30k_client::ApiClient;
 use mesh30k_ledger::types::visible;
@@ -78,7 +79,7 @@ pub fn wait(
         // It is enough to fetch the topology from the first node. If it does not replicate a
         // sector, it queries that sector's voters.
         let tree = match clients.first() {
-            Some(first) if is_each_ready => first.mesh_tree().ok(),
+            Some(first) if is_each_ready => first.call(routes::MESH_TREE).ok(),
             _ => None,
         };
         let missing = missing(&statuses, tree.as_ref(), layout.size.agents);

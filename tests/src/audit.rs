@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 
 use mesh30k_api::accounts::AccountRow;
+use mesh30k_api::routes;
 use mesh30k_client::ApiClient;
 use mesh30k_client::carbon_totals::CarbonTotals;
 use mesh30k_ledger::features::escrow::TaskReceipt;
@@ -103,7 +104,11 @@ impl Audit {
             .expect("the payer's account");
         let statement = self.read(after.height);
         for (id, _) in &statement.escrows {
-            let escrow = self.api.escrow(id).expect("an escrow").escrow;
+            let escrow = self
+                .api
+                .call(routes::ESCROW.at(id))
+                .expect("an escrow")
+                .escrow;
             assert!(
                 escrow.locked.is_zero(),
                 "money is still locked in {id}: {escrow:?}"

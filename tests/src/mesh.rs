@@ -10,6 +10,7 @@ use std::time::Duration;
 
 use mesh30k_api::accounts::AccountRow;
 use mesh30k_api::mesh::MeshTree;
+use mesh30k_api::routes;
 use mesh30k_api::status::Status;
 use mesh30k_client::wallet::Wallet;
 use mesh30k_client::{ApiClient, ClientError};
@@ -190,7 +191,7 @@ impl TestMesh {
 
     /// Fetches the mesh tree from a node.
     pub fn tree(&self, number: u32) -> Result<MeshTree, ClientError> {
-        self.api(number).mesh_tree()
+        self.api(number).call(routes::MESH_TREE)
     }
 
     /// Returns the final height of a running node.

@@ -25,9 +25,9 @@ use std::path::PathBuf;
 
 use anyhow::{Result, bail};
 use clap::Subcommand;
-use mesh30k_api::agents::{AttachedRow, CheckpointRow, SavedRow};
+use mesh30k_api::agents::{AttachedRow, SavedRow};
 use mesh30k_api::earnings::AgentEarnings;
-use mesh30k_api::work::Accepted;
+use mesh30k_api::routes;
 use mesh30k_client::ApiClient;
 use mesh30k_ledger::types::{TimeMs, Uftns};
 use mesh30k_runtime::clock::wall_ms;
@@ -144,20 +144,20 @@ impl Agent {
             Self::Checkpoints => checkpoints(&owner()?),
             Self::Show { name } => show(session, &owner()?, name),
             Self::Logs { name, follow } => {
-                print_log(&owner()?, &format!("/v1/agents/{name}/log"), follow)
+                print_log(&owner()?, routes::AGENT_LOG.at(&name), follow)
             }
             Self::Detach {
                 name,
                 delete_state: false,
             } => {
-                let answer: Accepted = owner()?.post(&format!("/v1/agents/{name}/detach"), &())?;
+                let answer = owner()?.call(routes::DETACH_AGENT.at(&name))?;
                 Ok(Output::new(&answer).with_line(format!("{name} is detached")))
             }
             Self::Detach {
                 name,
                 delete_state: true,
             } => {
-                let answer: Accepted = owner()?.post(&format!("/v1/agents/{name}/forget"), &())?;
+                let answer = owner()?.call(routes::FORGET_AGENT.at(&name))?;
                 Ok(Output::new(&answer)
                     .with_line(format!("{name} is detached and its state is deleted")))
             }
@@ -331,7 +331,7 @@ fn context_line(AttachedRow { name, context, .. }: &AttachedRow) -> Option<Strin
 }
 
 fn checkpoints(owner: &ApiClient) -> Result<Output> {
-    let rows: Vec<CheckpointRow> = owner.get("/v1/checkpoints")?;
+    let rows = owner.call(routes::CHECKPOINTS)?;
     let mut out = Output::new(&rows);
     if rows.is_empty() {
         return Ok(
@@ -377,8 +377,8 @@ fn show(session: &Session, owner: &ApiClient, name: AgentName) -> Result<Output>
             file.display()
         );
     }
-    let row: AttachedRow = owner.get(&format!("/v1/agents/{name}"))?;
-    let earnings: AgentEarnings = owner.get(&format!("/v1/agents/{name}/earnings"))?;
+    let row = owner.call(routes::AGENT.at(&name))?;
+    let earnings = owner.call(routes::AGENT_EARNINGS.at(&name))?;
     let mut out = Output::new(&Listed {
         attached: Some(&row),
         name: None,

@@ -7,7 +7,7 @@ use anyhow::Result;
 use clap::{Args, Subcommand};
 use mesh30k_api::calls::AgentAddress;
 use mesh30k_api::conversations::{ConversationRow, FactRequest, Partner, PartnersRequest};
-use mesh30k_api::work::Accepted;
+use mesh30k_api::routes;
 use mesh30k_client::ApiClient;
 use mesh30k_types::agent_name::AgentName;
 
@@ -112,27 +112,22 @@ impl Chat {
 impl Manage {
     fn run(self, session: &Session, client: &ApiClient) -> Result<Output> {
         let row = match self {
-            Self::List => return show::list(session, &client.get::<Vec<_>>("/v1/conversations")?),
+            Self::List => return show::list(session, &client.call(routes::CONVERSATIONS)?),
             Self::Transcript { name } => {
-                return Ok(show::transcript(
-                    session,
-                    &client.transcript(name.as_str())?,
-                ));
+                return Ok(show::transcript(session, &client.transcript(&name)?));
             }
-            Self::Show { name } => client.get(&path(name, ""))?,
-            Self::Pin { name, fact } => client.post(&path(name, "/pin"), &FactRequest { fact })?,
+            Self::Show { name } => client.call(routes::CONVERSATION.at(&name))?,
+            Self::Pin { name, fact } => {
+                client.call(routes::PIN_FACT.at(&name).with(&FactRequest { fact }))?
+            }
             Self::Unpin { name, fact } => {
-                let ConversationRow { facts, .. } = client.get(&path(name, ""))?;
+                let ConversationRow { facts, .. } = client.call(routes::CONVERSATION.at(&name))?;
                 let numbered = fact
                     .parse::<usize>()
                     .ok()
                     .and_then(|number| facts.get(number.checked_sub(1)?));
-                client.post(
-                    &path(name, "/unpin"),
-                    &FactRequest {
-                        fact: numbered.cloned().unwrap_or(fact),
-                    },
-                )?
+                let fact = numbered.cloned().unwrap_or(fact);
+                client.call(routes::UNPIN_FACT.at(&name).with(&FactRequest { fact }))?
             }
             Self::Move { partners, .. } if !partners.is_given() => {
                 return Err(
@@ -141,7 +136,7 @@ impl Manage {
             }
             Self::Move { name, partners } => partners.apply(session, client, name)?,
             Self::Remove { name } => {
-                let answer: Accepted = client.post(&path(name, "/delete"), &())?;
+                let answer = client.call(routes::DELETE_CONVERSATION.at(&name))?;
                 return Ok(Output::new(&answer).with_line(format!("{name} is deleted")));
             }
         };
@@ -162,7 +157,7 @@ impl Partners {
         name: AgentName,
     ) -> Result<ConversationRow> {
         if !self.is_given() {
-            return Ok(client.get(&path(name, ""))?);
+            return Ok(client.call(routes::CONVERSATION.at(&name))?);
         }
         let mut partners: Vec<_> = self
             .model
@@ -183,10 +178,10 @@ impl Partners {
                 host: self.host.map(|text| session.node(&text)).transpose()?,
             });
         }
-        Ok(client.post(&path(name, ""), &PartnersRequest { partners })?)
+        Ok(client.call(
+            routes::SET_PARTNERS
+                .at(&name)
+                .with(&PartnersRequest { partners }),
+        )?)
     }
-}
-
-fn path(name: AgentName, action: &str) -> String {
-    format!("/v1/conversations/{name}{action}")
 }

@@ -10,8 +10,8 @@ use std::net::{Ipv4Addr, TcpListener};
 
 use anyhow::{Context as _, Result};
 use clap::Args;
+use mesh30k_api::routes;
 use mesh30k_api::tokens::LoginAnswer;
-use mesh30k_api::work::Accepted;
 use mesh30k_platform::control::protect_memory;
 use serde_json::json;
 use url::Url;
@@ -64,10 +64,10 @@ impl Dashboard {
         }
         let node = session.home_node()?;
         if self.logout {
-            let answer: Accepted = node.post("/v1/logins/revoke", &())?;
+            let answer = node.call(routes::REVOKE_LOGINS)?;
             return Ok(Output::new(&answer).with_line("all dashboard logins are revoked"));
         }
-        let LoginAnswer { token, expires } = node.post("/v1/logins", &())?;
+        let LoginAnswer { token, expires } = node.call(routes::LOG_IN)?;
         let url = format!(
             "{}#token={token}",
             self.url

@@ -9,6 +9,7 @@ use std::time::Duration;
 use anyhow::{Result, anyhow};
 use clap::Args;
 use mesh30k_api::diagnosis::{Diagnosis, Finding, FindingKind as Kind, Severity};
+use mesh30k_api::routes;
 use mesh30k_client::{ApiClient, ClientError};
 use mesh30k_config::datadir::{self, CONFIG_FILE};
 use mesh30k_ledger::types::{Scope, TimeMs};
@@ -188,7 +189,7 @@ fn examine(folder: &NodeDir) -> Result<Diagnosis> {
 fn native(client: &ApiClient) -> Vec<Finding> {
     match client
         .with_new_timeout(NATIVE_TIMEOUT)
-        .get::<Diagnosis>("/v1/why/native")
+        .call(routes::WHY_NATIVE)
     {
         Ok(diagnosis) => diagnosis.findings,
         // The node has not registered yet, which an earlier check reports.

@@ -3,6 +3,7 @@
 use anyhow::{Context as _, Result, anyhow, bail};
 use clap::Args;
 use mesh30k_api::members::{MemberList, MemberRow};
+use mesh30k_api::routes;
 use mesh30k_api::status::Status;
 use mesh30k_ledger::features::members::{InvitedRole, MAX_INVITATION_MS};
 use mesh30k_ledger::keys::PublicKey;
@@ -116,7 +117,7 @@ impl Invite {
         let genesis = session.client()?.genesis()?;
         let (checkpoint, branch) = checkpoint::newest(session, &genesis)?;
         // The digest covers the invitations, so read it after this one is on the ledger.
-        let current: MemberList = session.client()?.get("/v1/members")?;
+        let current = session.client()?.call(routes::MEMBERS)?;
         let admission_digest = current
             .admission_digest
             .context("the node runs an older version; restart it")?;

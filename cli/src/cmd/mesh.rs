@@ -12,6 +12,7 @@ use anyhow::Result;
 use clap::Subcommand;
 use mesh30k_api::freezes::FreezeRow;
 use mesh30k_api::mesh::MeshTree;
+use mesh30k_api::routes;
 use mesh30k_ledger::types::{Scope, SectorId, TimeMs};
 use mesh30k_runtime::clock::wall_ms;
 
@@ -113,7 +114,7 @@ fn mark(tree: &MeshTree, scope: Scope) -> String {
 }
 
 fn tree(session: &Session, only: Option<SectorId>) -> Result<Output> {
-    let mut tree = session.client()?.mesh_tree()?;
+    let mut tree = session.client()?.call(routes::MESH_TREE)?;
     if let Some(sector) = only {
         tree.sectors.retain(|row| row.sector == sector);
         anyhow::ensure!(

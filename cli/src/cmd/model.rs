@@ -19,7 +19,8 @@ mod stored;
 
 use anyhow::Result;
 use clap::Subcommand;
-use mesh30k_api::models::UnloadAnswer;
+use mesh30k_api::models::agent_name_of;
+use mesh30k_api::routes;
 
 pub(super) use self::stored::named;
 use crate::cmd::agent::print_log;
@@ -130,7 +131,7 @@ impl Model {
             Self::Set(args) => args.run(session),
             Self::Logs { name, follow } => print_log(
                 &session.home_node()?,
-                &settings::route(&name, "log")?,
+                routes::MODEL_LOG.at(&agent_name_of(&name)?),
                 follow,
             ),
             Self::Unload { name } => unload(session, &name),
@@ -141,9 +142,9 @@ impl Model {
 }
 
 fn unload(session: &Session, name: &str) -> Result<Output> {
-    let answer: UnloadAnswer = session
+    let answer = session
         .home_node()?
-        .post_without_timeout(&settings::route(name, "unload")?, &())?;
+        .call_without_timeout(routes::UNLOAD_MODEL.at(&agent_name_of(name)?))?;
     let state = if answer.is_unloaded {
         "is unloaded"
     } else {

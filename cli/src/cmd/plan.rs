@@ -29,6 +29,7 @@ use std::path::PathBuf;
 
 use anyhow::Result;
 use clap::{Args, Subcommand};
+use mesh30k_api::routes;
 use mesh30k_ledger::types::Uftns;
 use mesh30k_plans_core::api::ResumeRequest;
 
@@ -203,16 +204,13 @@ impl Plan {
             }
             Self::Answer(answer) => answer.run(session),
             Self::Pause(NamedRun { run }) => {
-                runs::change(session, &run, "pause", &serde_json::json!({}))
+                runs::change(session, &run, |id| routes::PAUSE_RUN.at(id))
             }
-            Self::Retry { run, budget } => runs::change(
-                session,
-                &run.run,
-                "resume",
-                &ResumeRequest {
+            Self::Retry { run, budget } => runs::change(session, &run.run, |id| {
+                routes::RESUME_RUN.at(id).with(&ResumeRequest {
                     budget_uftns: budget,
-                },
-            ),
+                })
+            }),
             Self::Cancel { run } => runs::cancel(session, &run),
             Self::Actions { name } => actions::run(session, name.as_deref()),
             Self::Examples { name, out } => examples::run(name.as_deref(), out),

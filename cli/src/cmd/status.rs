@@ -6,12 +6,13 @@ use std::time::Duration;
 
 use anyhow::Result;
 use clap::Args;
-use mesh30k_api::events::EventReport;
+use mesh30k_api::events::{EventReport, ListParams};
 use mesh30k_api::live::LiveState;
 use mesh30k_api::mesh::StatisticsRow;
 use mesh30k_api::pool::PoolUsage;
 use mesh30k_api::proposals::{ProposalPage, ProposalsQuery, voter_list};
 use mesh30k_api::reviews::ReviewRow;
+use mesh30k_api::routes;
 use mesh30k_api::status::HubStatus;
 use mesh30k_api::tuning::Suggestions;
 use mesh30k_client::ApiClient;
@@ -71,10 +72,10 @@ impl Status {
             add_reset_alert(&json_session, &mut status);
             // A node that is still starting has no live state.
             let hub = client
-                .get::<LiveState>("/v1/live/state")
+                .call(routes::LIVE_STATE)
                 .ok()
                 .and_then(|state| state.hub);
-            let pool = client.get("/v1/pool");
+            let pool = client.call(routes::POOL);
             let pool_error = pool.as_ref().err().map(ToString::to_string);
             Ok(StatusJson {
                 status,
@@ -130,13 +131,13 @@ fn write_join_urls(out: &mut Output, client: &ApiClient, network: &NetworkFile) 
 /// Adds the headline and the alerts. They are printed before the slower requests of the summary
 /// start.
 fn write_status(out: &mut Output, session: Session) -> Result<()> {
-    let mut state: LiveState = session.client()?.get("/v1/live/state")?;
+    let mut state = session.client()?.call(routes::LIVE_STATE)?;
     add_reset_alert(&session, &mut state.status);
     let columns = screen::columns();
     // Without alerts, the headline depends on the other machines.
     let client = session.client()?.with_new_timeout(AGENT_COUNTS_TIMEOUT);
     let pool: Option<PoolAnswer> = if state.status.alerts.is_empty() {
-        Some(client.get("/v1/pool"))
+        Some(client.call(routes::POOL))
     } else {
         None
     };
@@ -160,10 +161,12 @@ fn write_summary(
     let counts: Vec<StatisticsRow> = if has_members {
         Vec::new()
     } else {
-        client.get("/v1/mesh/statistics").unwrap_or_default()
+        client.call(routes::MESH_STATISTICS).unwrap_or_default()
     };
-    let events: Vec<EventReport> = client.get("/v1/events?limit=10").unwrap_or_default();
-    let pool = pool.unwrap_or_else(|| client.get("/v1/pool"));
+    let events: Vec<EventReport> = client
+        .call(routes::EVENTS.query(&ListParams { limit: Some(10) }))
+        .unwrap_or_default();
+    let pool = pool.unwrap_or_else(|| client.call(routes::POOL));
     let members = if has_members { session.members() } else { &[] };
     let agent_counts = counts.first().map(AgentCounts::from);
     let attention = governance_lines(session, &client, &mut state, columns);
@@ -179,7 +182,7 @@ fn write_summary(
     out.styled(attention);
     // Only the node's owner may list the reviews.
     let reviews: Vec<ReviewRow> = if has_members {
-        client.get("/v1/reviews").unwrap_or_default()
+        client.call(routes::REVIEWS).unwrap_or_default()
     } else {
         Vec::new()
     };
@@ -211,12 +214,12 @@ fn governance_lines(
     if !state.proposals.is_empty() {
         let accounts = Some(voter_list(&voters.accounts()));
         let limit = Some(NEEDED_VOTES_MAX);
-        match client.proposals(&ProposalsQuery {
+        match client.call(routes::PROPOSALS.query(&ProposalsQuery {
             needs_vote: true,
             voters: accounts,
             limit,
             ..Default::default()
-        }) {
+        })) {
             Ok(needed) => {
                 let names = session.names();
                 let name = |account: &AccountId| match voters.display_name(account) {
@@ -238,7 +241,7 @@ fn governance_lines(
             .validators()
             .map(|answer| answer.validators)
             .unwrap_or_default();
-        let roles = client.roles().unwrap_or_default();
+        let roles = client.call(routes::ROLES).unwrap_or_default();
         let operators = client
             .operators()
             .map(|operators| operators.keys)
@@ -247,7 +250,7 @@ fn governance_lines(
             lines.extend(governance::seats(&validators, &roles, now, columns));
         }
     }
-    let suggestions: Suggestions = client.get("/v1/suggestions").unwrap_or_default();
+    let suggestions: Suggestions = client.call(routes::SUGGESTIONS).unwrap_or_default();
     if let Some(draft) = suggestions
         .draft
         .filter(|draft| draft.proposed_as.is_none())

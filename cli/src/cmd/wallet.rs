@@ -12,6 +12,8 @@ use std::path::PathBuf;
 
 use anyhow::{Result, bail};
 use clap::{Args, Subcommand};
+use mesh30k_api::accounts::Limit;
+use mesh30k_api::routes;
 use mesh30k_api::transactions::{HistoryRow, PaymentRow, TransactionRow};
 use mesh30k_ledger::operation::{Operation, Transfer};
 use mesh30k_ledger::parameters::Parameter;
@@ -231,8 +233,11 @@ fn explain_fee(session: &Session, row: &TransactionRow, out: &mut Output) {
 fn history(session: &Session, account: &str, limit: usize) -> Result<Output> {
     let account = session.account(account)?;
     let client = session.client()?;
-    let rows: Vec<HistoryRow> =
-        client.get(&format!("/v1/accounts/{account}/history?limit={limit}"))?;
+    let rows = client.call(
+        routes::ACCOUNT_HISTORY
+            .at(&account)
+            .query(&Limit { limit: Some(limit) }),
+    )?;
     let status = client.status()?;
     if let Some(retention_ms) = status.retention_ms
         && status.final_time.since_ms(client.genesis()?.time) > retention_ms

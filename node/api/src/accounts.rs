@@ -41,3 +41,10 @@ pub struct KeysAnswer {
     /// Height of the block at which this data was read.
     pub height: Height,
 }
+
+/// Query parameters of `GET /v1/accounts/{id}/history`.
+#[derive(Debug, Default, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct Limit {
+    pub limit: Option<usize>,
+}

@@ -349,3 +349,20 @@ pub struct CheckpointRow {
     /// Other nodes that hold a confirmed replica of this checkpoint.
     pub copies: Vec<NodeId>,
 }
+
+/// Query parameters of `POST /v1/agents/{name}/trial`.
+#[derive(Debug, Default, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct TrialParams {
+    /// Keep the state that the call saves. By default, the node discards it.
+    #[serde(default)]
+    pub save_state: bool,
+}
+
+/// Query parameters of `GET /v1/contexts`.
+#[derive(Debug, Default, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct ContextParams {
+    /// The host to ask. The default is this node.
+    pub node: Option<NodeId>,
+}

@@ -1,5 +1,7 @@
 //! `/v1/blocks`: final blocks with their certificates.
 
+use std::fmt;
+
 use mesh30k_ledger::types::{Hash, Height, NodeId, TimeMs};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -22,4 +24,37 @@ pub struct BlockRow {
     pub transactions: Vec<Hash>,
     /// Validators whose signatures certify the block.
     pub certified_by: Vec<NodeId>,
+}
+
+/// A block's height, or `latest`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, JsonSchema)]
+#[schemars(with = "String", extend("pattern" = "^(latest|[0-9]+)$"))]
+pub enum BlockName {
+    Latest,
+    At(Height),
+}
+
+impl std::str::FromStr for BlockName {
+    type Err = InvalidBlockName;
+
+    fn from_str(text: &str) -> Result<Self, Self::Err> {
+        if text == "latest" {
+            return Ok(Self::Latest);
+        }
+        text.parse().map(Self::At).map_err(|_| InvalidBlockName)
+    }
+}
+
+/// Error returned when a text is not a [`BlockName`].
+#[derive(Debug, PartialEq, Eq, thiserror::Error)]
+#[error("expected a block height or `latest`")]
+pub struct InvalidBlockName;
+
+impl fmt::Display for BlockName {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Latest => formatter.write_str("latest"),
+            Self::At(height) => write!(formatter, "{height}"),
+        }
+    }
 }

@@ -192,3 +192,13 @@ pub struct PurposeRow {
     /// Time at which the last attestation expires or expired.
     pub attested_until: Option<TimeMs>,
 }
+
+/// Query parameters of `GET /v1/carbon/report`.
+#[derive(Debug, Default, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct PageQuery {
+    /// Height of the first block.
+    pub from: Option<u64>,
+    /// Keep separate rows for each task.
+    pub per_task: Option<bool>,
+}

@@ -1,6 +1,6 @@
 //! `/v1/conflicts`: detected conflicts and their resolutions.
 
-use mesh30k_ledger::types::{Hash, SectorId};
+use mesh30k_ledger::types::{AgentId, Hash, SectorId};
 use mesh30k_membership_core::conflict::{Case, ConflictId, ConflictRecord};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -40,4 +40,25 @@ impl ConflictRow {
             number: self.case.number,
         }
     }
+}
+
+/// Query parameters of `GET /v1/conflicts`.
+#[derive(Debug, Default, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct ConflictParams {
+    /// Includes closed conflicts.
+    pub all: Option<bool>,
+    pub sector: Option<SectorId>,
+    pub agent: Option<AgentId>,
+    /// Maximum number of results, from 1 to 1000. Defaults to 50.
+    pub limit: Option<u16>,
+}
+
+/// Query parameters of `GET /v1/conflicts/log`.
+#[derive(Debug, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct ConflictLogParams {
+    pub sector: SectorId,
+    /// Returns only records after this record number.
+    pub after: Option<u64>,
 }

@@ -5,7 +5,8 @@
 
 use std::fmt;
 
-use mesh30k_ledger::types::Scope;
+use mesh30k_arrival_core::event::EventId;
+use mesh30k_ledger::types::{AccountId, ProposalId, Scope};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
@@ -198,4 +199,28 @@ impl fmt::Display for Finding {
             Some(remedy) => write!(f, "{description}; {remedy}"),
         }
     }
+}
+
+/// Query parameters of `GET /v1/why/no-work`.
+#[derive(Debug, Default, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct NoWorkParams {
+    /// Name or id of one of this node's agents. Defaults to all of them.
+    pub agent: Option<String>,
+}
+
+/// Query parameters of `GET /v1/why/late`.
+#[derive(Debug, Default, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct LateParams {
+    /// The event to explain. Defaults to the last action that has ended.
+    pub event: Option<EventId>,
+}
+
+/// Query parameters of `GET /v1/why/vote`.
+#[derive(Clone, Copy, Debug, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct VoteParams {
+    pub proposal: ProposalId,
+    pub account: AccountId,
 }

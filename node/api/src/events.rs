@@ -457,3 +457,41 @@ pub struct EventClassRow {
     /// Number of agents that reported neither a start nor a conflict.
     pub transit: u64,
 }
+
+/// Query parameters of the event list.
+#[derive(Debug, Default, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct ListParams {
+    pub limit: Option<usize>,
+}
+
+/// Query parameters. `force=true` starts the event even if its target time T is too soon for the
+/// required lead time.
+#[derive(Debug, Default, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct StartParams {
+    #[serde(default)]
+    pub force: bool,
+}
+
+/// Query parameters of the event report.
+#[derive(Debug, Default, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct ReportParams {
+    /// How long to wait, in milliseconds; at most one minute.
+    #[serde(default)]
+    pub wait_ms: u64,
+    /// The state to wait for.
+    #[serde(default)]
+    pub until: Until,
+}
+
+/// Query parameters of a page of agents.
+#[derive(Debug, Default, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct AgentsParams {
+    /// The `next` value of the previous page.
+    pub after: Option<u64>,
+    /// From 1 to 5,000.
+    pub limit: Option<usize>,
+}

@@ -78,3 +78,10 @@ pub struct EmergencyRow {
     /// Number of signals that an emergency needs.
     pub needed: u64,
 }
+
+/// Query parameters of `GET /v1/carbon/intensity`.
+#[derive(Debug, Default, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct ZoneFilter {
+    pub zone: Option<Zone>,
+}

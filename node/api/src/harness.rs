@@ -1,7 +1,8 @@
 //! `/v1/harness`: ground-truth timings from the system clock, and fault injection. Available only
 //! on local test networks.
 
-use mesh30k_ledger::types::{AgentClass, AgentId, Hash, SectorId};
+use mesh30k_arrival_core::event::EventId;
+use mesh30k_ledger::types::{AgentClass, AgentId, Hash, SectorId, TxId};
 use mesh30k_membership_core::conflict::{Conflict, Observation};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -74,4 +75,18 @@ pub enum Injection {
         sector: SectorId,
         conflicts: Vec<Conflict>,
     },
+}
+
+/// Query parameters of `GET /v1/harness/releases`.
+#[derive(Debug, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct ReleaseParams {
+    pub event: EventId,
+}
+
+/// Query parameters of `GET /v1/harness/pauses`.
+#[derive(Debug, Default, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct PauseParams {
+    pub freeze: Option<TxId>,
 }

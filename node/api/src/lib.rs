@@ -5,6 +5,7 @@
 //! `/v1/openapi.json` is generated from them. The `mesh30k-client` crate provides a blocking
 //! client.
 //!
+//! - [`routes`] declares each route once, with its permission and its types.
 //! - Request and response types are in a module named after their route: [`status`] for
 //!   `GET /v1/status`, [`mesh`] for `GET /v1/mesh/tree`, and so on. Routes without a module return
 //!   the ledger's own types.
@@ -58,6 +59,8 @@ pub mod resources;
 pub mod reviews;
 pub mod rewards;
 pub mod roles;
+pub mod routes;
+pub mod runs;
 pub mod scores;
 pub mod search;
 pub mod signer;
@@ -72,6 +75,7 @@ pub mod transactions;
 pub mod trends;
 pub mod tuning;
 pub mod validators;
+pub mod wait;
 pub mod work;
 
 pub use mesh30k_tasks_core::json;

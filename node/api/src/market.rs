@@ -93,3 +93,11 @@ pub struct Download {
     /// The account that bought the listing for delivery to this node.
     pub buyer: AccountId,
 }
+
+/// Query parameters of `GET /v1/listings/{id}`.
+#[derive(Debug, Default, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct ListingParams {
+    /// Also return what this account has paid for the listing.
+    pub buyer: Option<AccountId>,
+}

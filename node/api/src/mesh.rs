@@ -220,3 +220,57 @@ pub struct SlowRow {
     /// Number of jobs queued at the agent.
     pub queue_depth: u32,
 }
+
+/// Query parameters of `GET /v1/mesh/agents`.
+#[derive(Debug, Default, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct AgentParams {
+    pub sector: Option<SectorId>,
+    pub cluster: Option<ClusterId>,
+    pub node: Option<NodeId>,
+    pub agent: Option<AgentId>,
+    pub class: Option<AgentClass>,
+    pub state: Option<String>,
+    pub limit: Option<usize>,
+}
+
+/// Query parameters of `GET /v1/mesh/find`.
+#[derive(Debug, Default, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct FindParams {
+    /// Comma-separated capability names. An agent must have all of them.
+    #[serde(default)]
+    pub capability: String,
+    /// Text that the agent's name must contain, ignoring case. Only attached agents have names.
+    pub name: Option<String>,
+    pub n: Option<usize>,
+    pub max_score: Option<u16>,
+    pub class: Option<AgentClass>,
+    pub region: Option<Region>,
+    pub sector: Option<SectorId>,
+    pub cluster: Option<ClusterId>,
+    /// An agent state such as `offline`, or `any`. Defaults to `active`.
+    pub state: Option<String>,
+    #[serde(default)]
+    pub green: bool,
+    /// Sort key: `score`, `impedance`, `price`, `reliability` or `drift`.
+    pub sort: Option<String>,
+}
+
+/// Query parameters of `GET /v1/mesh/statistics`.
+#[derive(Debug, Default, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct StatisticsParams {
+    /// Grouping: `mesh`, `sector` or `cluster`.
+    pub by: Option<String>,
+}
+
+/// Query parameters of `GET /v1/mesh/history`. Set either `agent` or `sector`.
+#[derive(Debug, Default, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct HistoryParams {
+    pub agent: Option<AgentId>,
+    pub sector: Option<SectorId>,
+    /// `hour` (1-minute periods), `day` (30-minute periods) or `week` (3-hour periods).
+    pub resolution: Option<String>,
+}

@@ -71,3 +71,12 @@ impl ModelEntry {
             .filter(|server| server.model.state != ModelState::Failing)
     }
 }
+
+/// Query parameters of `GET /v1/model-list`.
+#[derive(Debug, Default, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct ModelListParams {
+    /// Words that a model's name, or the description of its file, must contain.
+    #[serde(default)]
+    pub words: String,
+}

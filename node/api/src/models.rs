@@ -94,3 +94,13 @@ impl ModelBill {
         }
     }
 }
+
+/// Query parameters of `GET /v1/model-servers`.
+#[derive(Debug, Default, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct ModelParams {
+    /// Also list the agents whose model is failing, and ask the hosts now. Otherwise the list may
+    /// be 2 s old.
+    #[serde(default)]
+    pub all: bool,
+}

@@ -31,3 +31,11 @@ impl NodeRow {
         }
     }
 }
+
+/// Query parameters of `GET /v1/mesh/nodes`.
+#[derive(Debug, Default, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct NodeParams {
+    /// First node id of the page. An empty response marks the end of the list.
+    pub from: Option<NodeId>,
+}

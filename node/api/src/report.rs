@@ -1,8 +1,8 @@
 //! `GET /v1/report`: service-level indicators (SLIs) and their SLO targets.
 
 use mesh30k_arrival_core::event::EventId;
-use mesh30k_ledger::types::{NodeId, SectorId, SpanMs, TimeMs};
-use mesh30k_membership_core::sli::{Counts, Sli, Target};
+use mesh30k_ledger::types::{AgentId, ClusterId, NodeId, SectorId, SpanMs, TimeMs};
+use mesh30k_membership_core::sli::{Counts, Granularity, Sli, Target};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
@@ -192,6 +192,27 @@ impl SliRow {
             (SliUnit::Ms, ms) => SpanMs(ms).to_string(),
         }
     }
+}
+
+/// Query parameters of `GET /v1/report`.
+#[derive(Debug, Default, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct SliParams {
+    #[serde(default)]
+    pub by: Granularity,
+    /// Restricts the report to one sector.
+    pub sector: Option<SectorId>,
+}
+
+/// Query parameters of `GET /v1/mesh/slow`.
+#[derive(Debug, Default, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct SlowParams {
+    /// Restricts the list to one sector.
+    pub sector: Option<SectorId>,
+    pub cluster: Option<ClusterId>,
+    pub agent: Option<AgentId>,
+    pub limit: Option<u16>,
 }
 
 #[cfg(test)]

@@ -1,6 +1,6 @@
 //! `GET /v1/reserve`: the amount to reserve in addition to the price of a task part.
 
-use mesh30k_ledger::types::Uftns;
+use mesh30k_ledger::types::{AccountId, Hash, Uftns};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
@@ -15,4 +15,14 @@ pub struct ReserveAnswer {
     pub royalty_uftns: Uftns,
     /// Amount reserved for the carbon charge.
     pub carbon_uftns: Uftns,
+}
+
+/// Query parameters of `GET /v1/reserve`.
+#[derive(Debug, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct ReserveParams {
+    pub account: AccountId,
+    pub price_uftns: Uftns,
+    /// The listing that the escrow names, if any.
+    pub listing: Option<Hash>,
 }

@@ -33,3 +33,11 @@ pub struct AwardRow {
     /// When a proposed award expires, or a queued one is paid. Absent for other awards.
     pub deadline: Option<TimeMs>,
 }
+
+/// Query parameters of `GET /v1/awards`.
+#[derive(Debug, Default, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct AwardCursor {
+    /// First award id of the page.
+    pub from: Option<Hash>,
+}

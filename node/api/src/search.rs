@@ -12,7 +12,7 @@ pub const SEARCH_ROWS_MAX: usize = 1_000;
 
 /// Query parameters of `GET /v1/mesh/search`. The search covers active agents, except embedding
 /// models and rerankers, which take no tasks.
-#[derive(Clone, Debug, Default, Deserialize, JsonSchema)]
+#[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct AgentSearch {
     /// An agent's name or description must contain one of these words. The node sends them to no

@@ -29,6 +29,7 @@
 //! other routes answer 409.
 
 mod overview;
+mod params;
 
 use mesh30k_ledger::features::carbon::{Intensity, Location};
 use mesh30k_ledger::features::escrow::Mandate;
@@ -51,6 +52,10 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 pub use self::overview::{HostParts, PartSpan, PartsOverview};
+pub use self::params::{
+    ChangeParams, EndedParams, FileParams, FilesParams, ListParams, LogParams, OutputParams,
+    PartPath, PartsParams, StoppedParams, TunnelParams,
+};
 use crate::calls::Content;
 
 /// Maximum and default number of tasks in a [`TaskPage`].

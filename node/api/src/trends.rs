@@ -43,3 +43,11 @@ pub struct TrendSeries {
     /// The mean of each step, oldest first. Null if the node was off or had nothing to measure.
     pub values: Vec<Option<f64>>,
 }
+
+/// Query parameters of `GET /v1/trends`.
+#[derive(Debug, Default, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct TrendParams {
+    #[serde(default)]
+    pub range: TrendRange,
+}

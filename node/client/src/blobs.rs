@@ -16,14 +16,13 @@ use std::io::{self, Read};
 use std::path::Path;
 
 use mesh30k_api::blobs::{
-    BATCH_BLOBS_MAX, BATCH_BODY_BYTES_MAX, BlobBatch, BlobFetch, BlobList, BlobPin, BlobRefs,
-    BlobRow,
+    BATCH_BLOBS_MAX, BATCH_BODY_BYTES_MAX, BlobBatch, BlobFetch, BlobList, BlobPin, BlobQuery,
+    BlobRefs, BlobRow,
 };
 use mesh30k_api::calls::Content;
+use mesh30k_api::routes;
 use mesh30k_ledger::types::{Hash, NodeId};
 use mesh30k_types::blob::{BlobRef, TimedEntry, Tree, TreeEntry};
-use serde::Serialize;
-use serde::de::DeserializeOwned;
 use ureq::http::StatusCode;
 use ureq::{AsSendBody, SendBody};
 
@@ -144,25 +143,10 @@ impl ApiClient {
         self.put_blob_bytes(&tree.to_bytes())
     }
 
-    /// Sends a GET request and returns the response body as a stream, or `None` for status 204.
-    pub fn get_stream(&self, path: &str) -> Result<Option<impl Read + Send + use<>>, ClientError> {
-        match self.send_get(path, |request| {
-            request.config().timeout_global(None).build().call()
-        })? {
-            Ok(answer) if answer.status().is_success() => {
-                if answer.status().as_u16() == 204 {
-                    return Ok(None);
-                }
-                Ok(Some(answer.into_body().into_reader()))
-            }
-            failure => self.bytes(path, failure).map(|_| None),
-        }
-    }
-
     /// Lists pinned blobs and hosted replicas. With `all`, also lists recently used blobs that are
     /// not pinned.
     pub fn blobs(&self, all: bool) -> Result<BlobList, ClientError> {
-        self.get(&format!("/v1/blobs?all={all}"))
+        self.call(routes::BLOBS.query(&BlobQuery { all }))
     }
 
     /// Describes a blob that the node has. Here and below, `hash` may be abbreviated.
@@ -170,7 +154,7 @@ impl ApiClient {
     /// # Errors
     /// Fails with status 404 if the node does not have the blob.
     pub fn blob(&self, hash: &str) -> Result<BlobRow, ClientError> {
-        self.get(&format!("/v1/blobs/{hash}"))
+        self.call(routes::BLOB.at(hash))
     }
 
     /// Returns the name of the blob with this hash, if the node has it or can restore it.
@@ -189,13 +173,10 @@ impl ApiClient {
     /// # Errors
     /// Fails if no node shares the blob, or if the download fails.
     pub fn fetch_blob(&self, hash: &str, from: Option<NodeId>) -> Result<BlobRow, ClientError> {
-        self.post_without_timeout(
-            &format!("/v1/blobs/{hash}/fetch"),
-            &BlobFetch {
-                from,
-                is_public_only: false,
-            },
-        )
+        self.call_without_timeout(routes::FETCH_BLOB.at(hash).with(&BlobFetch {
+            from,
+            is_public_only: false,
+        }))
     }
 
     /// Like [`Self::fetch_blob`], but fetches only what is public.
@@ -207,13 +188,10 @@ impl ApiClient {
         hash: &str,
         from: Option<NodeId>,
     ) -> Result<BlobRow, ClientError> {
-        self.post_without_timeout(
-            &format!("/v1/blobs/{hash}/fetch"),
-            &BlobFetch {
-                from,
-                is_public_only: true,
-            },
-        )
+        self.call_without_timeout(routes::FETCH_BLOB.at(hash).with(&BlobFetch {
+            from,
+            is_public_only: true,
+        }))
     }
 
     /// Pins a blob, or replaces the settings of its pin. The node makes the replicas in the
@@ -222,7 +200,7 @@ impl ApiClient {
     /// # Errors
     /// Fails if the node does not have the blob, or a setting exceeds its limit.
     pub fn pin_blob(&self, hash: &str, pin: &BlobPin) -> Result<BlobRow, ClientError> {
-        self.post_without_timeout(&format!("/v1/blobs/{hash}/pin"), pin)
+        self.call_without_timeout(routes::PIN_BLOB.at(hash).with(pin))
     }
 
     /// Removes a blob's pin and replicas.
@@ -230,7 +208,7 @@ impl ApiClient {
     /// # Errors
     /// Fails if the node does not have the blob.
     pub fn unpin_blob(&self, hash: &str) -> Result<BlobRef, ClientError> {
-        self.post(&format!("/v1/blobs/{hash}/unpin"), &())
+        self.call(routes::UNPIN_BLOB.at(hash))
     }
 
     /// Deletes a blob and its replicas.
@@ -238,7 +216,7 @@ impl ApiClient {
     /// # Errors
     /// Fails if the node does not have the blob, or a task is using it.
     pub fn remove_blob(&self, hash: &str) -> Result<BlobRef, ClientError> {
-        self.post(&format!("/v1/blobs/{hash}/remove"), &())
+        self.call(routes::REMOVE_BLOB.at(hash))
     }
 
     fn put_files(&self, files: &BTreeMap<BlobRef, &Path>) -> Result<(), ClientError> {
@@ -291,7 +269,7 @@ impl ApiClient {
             let batch = BlobBatch {
                 contents: contents.collect::<Result<_, _>>()?,
             };
-            self.post_without_timeout::<_, BlobRefs>("/v1/blob-batches", &batch)
+            self.call_without_timeout(routes::UPLOAD_BLOB_BATCH.with(&batch))
                 .map(drop)
         };
         let blobs: Vec<BlobRef> = sources.keys().copied().collect();
@@ -338,36 +316,18 @@ impl ApiClient {
     /// Fails if the node is unreachable, or has no room for the missing ones.
     pub fn missing_blobs(&self, blobs: Vec<BlobRef>) -> Result<Vec<BlobRef>, ClientError> {
         Ok(self
-            .post_without_timeout::<_, BlobRefs>("/v1/blob-uploads", &BlobRefs { blobs })?
+            .call_without_timeout(routes::PREPARE_UPLOAD.with(&BlobRefs { blobs }))?
             .blobs)
     }
 
     fn upload(&self, body: impl AsSendBody) -> Result<BlobRef, ClientError> {
-        let request = self.post_once("/v1/blobs")?;
+        let request = self.post_once(routes::UPLOAD_BLOB.path())?;
         let request = request
             .content_type("application/octet-stream")
             .config()
             .timeout_global(None)
             .build();
-        self.read("/v1/blobs", request.send(body))
-    }
-
-    /// Like [`Self::post`], for requests whose duration depends on the size of a blob.
-    pub fn post_without_timeout<B: Serialize, T: DeserializeOwned>(
-        &self,
-        path: &str,
-        body: &B,
-    ) -> Result<T, ClientError> {
-        self.read(
-            path,
-            self.send_post(path, |request| {
-                request
-                    .config()
-                    .timeout_global(None)
-                    .build()
-                    .send_json(body)
-            })?,
-        )
+        self.read(routes::UPLOAD_BLOB.path(), request.send(body))
     }
 }
 

@@ -2,7 +2,8 @@
 
 use std::collections::BTreeMap;
 
-use mesh30k_api::carbon::CarbonPage;
+use mesh30k_api::carbon::{CarbonPage, PageQuery};
+use mesh30k_api::routes;
 use mesh30k_ledger::genesis::GenesisPools;
 use mesh30k_ledger::query::{CarbonReport, ClimateAwards, FundCheck, UseRow};
 use mesh30k_ledger::records::Totals;
@@ -60,10 +61,10 @@ impl CarbonTotals {
         let mut next = Height(1);
         let mut missing_blocks = 0;
         loop {
-            let page: CarbonPage = client.get(&format!(
-                "/v1/carbon/report?from={next}&per_task={}",
-                tasks.is_some()
-            ))?;
+            let page = client.call(routes::CARBON_REPORT.query(&PageQuery {
+                from: Some(next.0),
+                per_task: Some(tasks.is_some()),
+            }))?;
             for mut row in page.uses {
                 row.key.task = row
                     .key

@@ -3,6 +3,8 @@
 use std::io::BufReader;
 
 use mesh30k_api::conversations::{TranscriptEntry, TurnEvent, TurnRequest};
+use mesh30k_api::routes;
+use mesh30k_types::agent_name::AgentName;
 
 use super::event_stream::read_events;
 use super::{ApiClient, ClientError};
@@ -12,28 +14,20 @@ impl ApiClient {
     /// [`TurnEvent::Done`]. There is no timeout, because an agent may be a person.
     ///
     /// # Errors
-    /// Same as [`Self::get`]. If the connection is lost, sending the same request again resumes the
+    /// Same as [`Self::call`]. If the connection is lost, sending the same request again resumes the
     /// turn.
     pub fn turn(
         &self,
-        name: &str,
+        name: &AgentName,
         request: &TurnRequest,
         mut on_event: impl FnMut(TurnEvent),
     ) -> Result<(), ClientError> {
-        let path = format!("/v1/conversations/{name}/turns");
-        let stream = match self.send_post(&path, |post| {
-            post.config()
-                .timeout_global(None)
-                .build()
-                .send_json(request)
-        })? {
-            Ok(answer) if answer.status().is_success() => answer.into_body().into_reader(),
-            failure => return self.bytes(&path, failure).map(drop),
-        };
-        for event in read_events(stream) {
-            let event = event.map_err(|error| self.unexpected(&path, &error.to_string()))?;
+        let request = routes::TAKE_TURN.at(name).with(request).into_request()?;
+        let path = &request.target;
+        for event in read_events(self.open_body(&request, None)?) {
+            let event = event.map_err(|error| self.unexpected(path, &error.to_string()))?;
             match serde_json::from_str(&event.data)
-                .map_err(|error| self.unexpected(&path, &error.to_string()))?
+                .map_err(|error| self.unexpected(path, &error.to_string()))?
             {
                 TurnEvent::Done => return Ok(()),
                 event => on_event(event),
@@ -50,12 +44,10 @@ impl ApiClient {
 
     /// Returns the transcript of the conversation `name`, which can exceed the usual limit on a
     /// response.
-    pub fn transcript(&self, name: &str) -> Result<Vec<TranscriptEntry>, ClientError> {
-        let path = format!("/v1/conversations/{name}/transcript");
-        let Some(stream) = self.get_stream(&path)? else {
-            return Ok(Vec::new());
-        };
-        serde_json::from_reader(BufReader::new(stream))
-            .map_err(|error| self.unexpected(&path, &error.to_string()))
+    pub fn transcript(&self, name: &AgentName) -> Result<Vec<TranscriptEntry>, ClientError> {
+        let request = routes::TRANSCRIPT.at(name).into_request()?;
+        let path = &request.target;
+        serde_json::from_reader(BufReader::new(self.open_body(&request, None)?))
+            .map_err(|error| self.unexpected(path, &error.to_string()))
     }
 }

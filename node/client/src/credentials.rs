@@ -6,19 +6,20 @@ use std::io;
 use std::os::unix::fs::MetadataExt as _;
 use std::path::Path;
 use std::sync::Arc;
+use std::time::Duration;
 
 use mesh30k_api::problem::{Problem, UNAUTHORIZED};
+use mesh30k_api::routes;
+use mesh30k_api::routes::{Method, Request};
 use mesh30k_api::tokens::{
     API_TOKEN_VARIABLE, HOW_TO_GET_ACCESS, OWNER_TOKEN_FILE, OwnerAnswer, OwnerToken,
 };
 use parking_lot::Mutex;
 use ureq::RequestBuilder;
 use ureq::http::StatusCode;
-use ureq::typestate::{WithBody, WithoutBody};
+use ureq::typestate::WithBody;
 
 use crate::{Answer, ApiClient, ClientError};
-
-const OWNER_PATH: &str = "/v1/owner";
 
 /// Where a client gets its token.
 #[derive(Clone)]
@@ -83,34 +84,36 @@ impl ApiClient {
         }
     }
 
-    /// Sends the GET request that `send` completes. Looks up the owner token only if the node asks
-    /// for it.
-    pub(crate) fn send_get(
+    /// Sends a request with this client's token.
+    pub(crate) fn send(
         &self,
-        path: &str,
-        send: impl Fn(RequestBuilder<WithoutBody>) -> Answer,
+        request: &Request,
+        timeout: Option<Duration>,
     ) -> Result<Answer, ClientError> {
-        self.retried(self.known_token(), &|token| {
-            send(authorized(self.agent.get(self.url(path)), token))
-        })
-    }
-
-    /// Sends the POST request that `send` completes. Looks up the owner token first, because a node
-    /// does not read the body of an unauthorised request.
-    pub(crate) fn send_post(
-        &self,
-        path: &str,
-        send: impl Fn(RequestBuilder<WithBody>) -> Answer,
-    ) -> Result<Answer, ClientError> {
-        self.retried(self.token_if_available()?, &|token| {
-            send(authorized(self.agent.post(self.url(path)), token))
-        })
+        let url = self.url(request.method, &request.target);
+        match request.method {
+            // The owner token is looked up only if the node asks for it.
+            Method::Get => self.retried(self.known_token(), &|token| {
+                let get = authorized(self.agent.get(&url), token);
+                get.config().timeout_global(timeout).build().call()
+            }),
+            // It is looked up first, because a node does not read the body of an unauthorised
+            // request.
+            Method::Post => self.retried(self.token_if_available()?, &|token| {
+                let post =
+                    authorized(self.agent.post(&url), token).content_type("application/json");
+                post.config()
+                    .timeout_global(timeout)
+                    .build()
+                    .send(request.body.as_slice())
+            }),
+        }
     }
 
     /// Returns a POST request with the token, for a body that can be sent only once.
     pub(crate) fn post_once(&self, path: &str) -> Result<RequestBuilder<WithBody>, ClientError> {
         Ok(authorized(
-            self.agent.post(self.url(path)),
+            self.agent.post(self.url(Method::Post, path)),
             Some(&self.token()?),
         ))
     }
@@ -158,9 +161,9 @@ impl ApiClient {
         let Credentials::Owner(cached) = &self.credentials else {
             return Err(no_token("this client sends none"));
         };
-        let directory = match self
-            .read::<OwnerAnswer>(OWNER_PATH, self.agent.get(self.url(OWNER_PATH)).call())
-        {
+        let target = routes::OWNER.path();
+        let answer = self.agent.get(self.url(Method::Get, target)).call();
+        let directory = match self.read::<OwnerAnswer>(target, answer) {
             Err(ClientError::Refused(problem)) if problem.status == 401 => {
                 return Err(no_token(&format!("{} is a proxy", self.base)));
             }
@@ -270,7 +273,9 @@ mod tests {
                     .find_map(|line| line.strip_prefix("authorization: Bearer "));
                 let stored = std::fs::read_to_string(folder.join(OWNER_TOKEN_FILE)).unwrap();
                 let (status, body) = match token {
-                    _ if head[0].contains(OWNER_PATH) => (200, json!({ "directory": folder })),
+                    _ if head[0].contains(routes::OWNER.path()) => {
+                        (200, json!({ "directory": folder }))
+                    }
                     Some(token) if stored.contains(token) => (200, json!(token)),
                     _ => (
                         401,

@@ -6,10 +6,11 @@ use std::thread;
 use std::time::Duration;
 
 use mesh30k_api::events::{
-    EventAccepted, EventAgentRow, EventAgentsPage, EventReport, PlanAnswer, PlanRequest, Purpose,
-    Recipient, Until,
+    AgentsParams, EventAgentRow, EventAgentsPage, EventReport, PlanAnswer, PlanRequest, Purpose,
+    Recipient, ReportParams, StartParams, Until,
 };
-use mesh30k_api::harness::ReleaseRow;
+use mesh30k_api::harness::{ReleaseParams, ReleaseRow};
+use mesh30k_api::routes;
 use mesh30k_arrival_core::event::{
     ContextRef, DEFAULT_CONFIDENCE_PPM, Event, EventId, EventKind, Reach, SUMMARY_AFTER, Session,
     Strategy,
@@ -258,7 +259,7 @@ impl EventRequest {
 /// # Errors
 /// Fails if the request fails or the node cannot plan the event.
 pub fn plan(client: &ApiClient, order: &EventRequest) -> Result<PlanAnswer, EventsError> {
-    Ok(client.post("/v1/events/plan", &order.request())?)
+    Ok(client.call(routes::PLAN_EVENT.with(&order.request()))?)
 }
 
 /// Like [`plan`], and lists all selected agents with their classes.
@@ -266,13 +267,10 @@ pub(crate) fn plan_with_agents(
     client: &ApiClient,
     order: &EventRequest,
 ) -> Result<PlanAnswer, EventsError> {
-    Ok(client.post(
-        "/v1/events/plan",
-        &PlanRequest {
-            list_selected: true,
-            ..order.request()
-        },
-    )?)
+    Ok(client.call(routes::PLAN_EVENT.with(&PlanRequest {
+        list_selected: true,
+        ..order.request()
+    }))?)
 }
 
 /// Plans, signs and starts an event. The wallet's key must be an operator key or a session key.
@@ -321,12 +319,8 @@ fn start_once(
     ) || order
         .confidence_ppm
         .is_some_and(|ppm| ppm < DEFAULT_CONFIDENCE_PPM);
-    let path = if goes {
-        "/v1/events?force=true"
-    } else {
-        "/v1/events"
-    };
-    let accepted: EventAccepted = wallet.client().post(path, &signed)?;
+    let start = routes::START_EVENT.query(&StartParams { force: goes });
+    let accepted = wallet.client().call(start.with(&signed))?;
     Ok(Started {
         id: accepted.id,
         plan,
@@ -376,9 +370,9 @@ pub fn show(client: &ApiClient, id: EventId) -> Result<EventReport, EventsError>
 /// Returns what each agent did in an action, or `None` if the node has kept only the counts.
 pub fn agents(client: &ApiClient, id: EventId) -> Result<Option<Vec<EventAgentRow>>, EventsError> {
     let mut rows = Vec::new();
-    let mut query = String::new();
+    let mut query = AgentsParams::default();
     loop {
-        let page: EventAgentsPage = match client.get(&format!("/v1/events/{id}/agents{query}")) {
+        let page: EventAgentsPage = match client.call(routes::EVENT_AGENTS.at(&id).query(&query)) {
             Err(ClientError::Refused(problem)) if problem.status == 404 => return Ok(None),
             page => page?,
         };
@@ -386,7 +380,7 @@ pub fn agents(client: &ApiClient, id: EventId) -> Result<Option<Vec<EventAgentRo
         let Some(next) = page.next else {
             return Ok(Some(rows));
         };
-        query = format!("?after={}", next.0);
+        query.after = Some(next.0);
     }
 }
 
@@ -395,8 +389,12 @@ pub fn agents(client: &ApiClient, id: EventId) -> Result<Option<Vec<EventAgentRo
 /// # Errors
 /// Fails if a request fails or T has passed.
 pub fn cancel(client: &ApiClient, id: EventId) -> Result<EventReport, EventsError> {
-    let _: EventReport = client.post(&format!("/v1/events/{id}/cancel"), &serde_json::json!({}))?;
-    Ok(client.get(&format!("/v1/events/{id}?wait_ms={CANCEL_WAIT_MS}"))?)
+    client.call(routes::CANCEL_EVENT.at(&id))?;
+    let query = ReportParams {
+        wait_ms: CANCEL_WAIT_MS,
+        ..ReportParams::default()
+    };
+    Ok(client.call(routes::EVENT.at(&id).query(&query))?)
 }
 
 /// Waits for an event's summary, for up to `timeout` after the event's deadline.
@@ -434,14 +432,13 @@ pub fn wait_until(
             });
         }
         let step = WAIT_STEP.min(Duration::from_micros(left_us.unsigned_abs()));
-        let path = format!(
-            "/v1/events/{}?wait_ms={}&until={}",
-            started.id,
-            step.as_millis(),
-            until.name()
-        );
+        let query = ReportParams {
+            wait_ms: step.as_millis() as u64,
+            until,
+        };
+        let poll = routes::EVENT.at(&started.id).query(&query);
         // The node has just accepted the event, so an error here means that the node is gone.
-        let report: EventReport = client.get(&path).map_err(|source| EventsError::Lost {
+        let report = client.call(poll).map_err(|source| EventsError::Lost {
             id: started.id,
             source,
         })?;
@@ -472,8 +469,8 @@ pub fn run(
 /// Returns `None` if no node has the test harness enabled.
 pub fn truth(nodes: &[ApiClient], id: EventId) -> Result<Option<Vec<ReleaseRow>>, EventsError> {
     let mut found = None;
-    let path = format!("/v1/harness/releases?event={id}");
-    for answer in in_parallel(nodes, |node| node.get::<Vec<ReleaseRow>>(&path)) {
+    let releases = routes::HARNESS_RELEASES.query(&ReleaseParams { event: id });
+    for answer in in_parallel(nodes, |node| node.call(releases.clone())) {
         match answer {
             Ok(rows) => {
                 let slots: &mut BTreeMap<AgentId, ReleaseRow> = found.get_or_insert_default();

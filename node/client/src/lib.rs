@@ -1,7 +1,7 @@
 //! Blocking HTTP client for a node's local API.
 //!
-//! - [`ApiClient`] sends individual requests. The `mesh30k-api` crate defines the request and
-//!   response types.
+//! - [`ApiClient`] sends individual requests. [`ApiClient::call`] takes a row of
+//!   [`mesh30k_api::routes`], and returns that row's answer.
 //! - [`wallet`] and [`events`] implement workflows that take several requests. They sign locally,
 //!   so secret keys never reach the node.
 //! - [`signer`] carries out the dashboard's commands.
@@ -32,16 +32,14 @@ pub mod carbon_totals;
 mod clock;
 mod conversations;
 mod credentials;
-mod environments;
 mod event_stream;
 pub mod events;
 mod live;
-mod market;
 pub mod models;
 pub mod operations;
-mod paths;
 mod resolver;
 mod server_user;
+mod shortcuts;
 pub mod signer;
 pub mod signing_key;
 pub mod ssh_agent;
@@ -52,13 +50,15 @@ pub mod urls;
 pub mod via;
 pub mod wallet;
 
+use std::io::Read;
 use std::panic::resume_unwind;
 use std::sync::Arc;
 use std::thread;
 use std::time::Duration;
 
-use mesh30k_api::permissions::is_carried_via;
 use mesh30k_api::problem::{Problem, SERVER};
+use mesh30k_api::routes;
+use mesh30k_api::routes::{self, EncodeError, Endpoint, Method, Raw, Request, is_carried_via};
 use mesh30k_tasks_core::json::parse_untrusted;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -99,6 +99,9 @@ pub enum ClientError {
         path: String,
         reason: String,
     },
+    /// The request was not sent.
+    #[error(transparent)]
+    Encode(#[from] EncodeError),
     /// A local file cannot be uploaded or written.
     #[error("{}: {reason}", path.display())]
     File {
@@ -232,7 +235,9 @@ impl ApiClient {
     /// Checks that the node answers an HTTP request within `timeout`. A TCP check is not enough:
     /// the kernel accepts connections even for a suspended process.
     pub fn probe(&self, timeout: Duration) -> Liveness {
-        let request = self.agent.get(self.url("/healthz"));
+        let request = self
+            .agent
+            .get(self.url(Method::Get, routes::LIVENESS.path()));
         match request
             .config()
             .timeout_global(Some(timeout))
@@ -245,57 +250,116 @@ impl ApiClient {
         }
     }
 
-    /// Sends a GET request to `path` and decodes the JSON response.
+    /// Sends the request of a route, and decodes its answer.
     ///
     /// # Errors
     /// Returns [`ClientError::Refused`] for an error response, and another [`ClientError`] if there
     /// is no valid response.
-    pub fn get<T: DeserializeOwned>(&self, path: &str) -> Result<T, ClientError> {
-        self.read(path, self.send_get(path, |request| request.call())?)
+    pub fn call<Q: Default, A: DeserializeOwned>(
+        &self,
+        endpoint: Endpoint<(), Q, (), A>,
+    ) -> Result<A, ClientError> {
+        self.call_within(endpoint, self.timeout)
     }
 
-    /// Sends `body` as JSON in a POST request to `path` and decodes the JSON response.
+    /// Like [`Self::call`], with another timeout. Unlike [`Self::with_new_timeout`], it reuses the
+    /// open connections.
+    pub fn call_within<Q: Default, A: DeserializeOwned>(
+        &self,
+        endpoint: Endpoint<(), Q, (), A>,
+        timeout: Duration,
+    ) -> Result<A, ClientError> {
+        self.exchange(&endpoint.into_request()?, Some(timeout))
+    }
+
+    /// Like [`Self::call`], for a request whose duration the node limits or a blob's size decides.
+    pub fn call_without_timeout<Q: Default, A: DeserializeOwned>(
+        &self,
+        endpoint: Endpoint<(), Q, (), A>,
+    ) -> Result<A, ClientError> {
+        self.exchange(&endpoint.into_request()?, None)
+    }
+
+    /// Like [`Self::call`], for a route that answers with text.
+    pub fn call_text<Q: Default>(
+        &self,
+        endpoint: Endpoint<(), Q, (), Raw>,
+    ) -> Result<String, ClientError> {
+        self.read_text(&endpoint.into_request()?)
+    }
+
+    /// Returns the body of a route's answer as a stream, or `None` for status 204. There is no
+    /// timeout.
+    pub fn call_stream<Q: Default, A>(
+        &self,
+        endpoint: Endpoint<(), Q, (), A>,
+    ) -> Result<Option<Box<dyn Read + Send>>, ClientError> {
+        self.open(&endpoint.into_request()?, None)
+    }
+
+    /// Sends a GET request to any path. It is for tests; other code uses [`Self::call`].
+    pub fn get<T: DeserializeOwned>(&self, path: &str) -> Result<T, ClientError> {
+        self.exchange(&Request::get(path), Some(self.timeout))
+    }
+
+    /// Like [`Self::get`], for a POST request with a JSON body.
     pub fn post<B: Serialize, T: DeserializeOwned>(
         &self,
         path: &str,
         body: &B,
     ) -> Result<T, ClientError> {
-        self.read(
-            path,
-            self.send_post(path, |request| request.send_json(body))?,
-        )
+        self.exchange(&Request::post(path, body)?, Some(self.timeout))
     }
 
-    /// Like [`Self::post`], with another timeout. Unlike [`Self::with_new_timeout`], it reuses the
-    /// open connections.
-    pub fn post_within<B: Serialize, T: DeserializeOwned>(
-        &self,
-        path: &str,
-        body: &B,
-        timeout: Duration,
-    ) -> Result<T, ClientError> {
-        let answer = self.send_post(path, |request| {
-            request
-                .config()
-                .timeout_global(Some(timeout))
-                .build()
-                .send_json(body)
-        });
-        self.read(path, answer?)
-    }
-
-    /// Sends a GET request to `path`, such as `/metrics`, and returns the response as text.
+    /// Like [`Self::get`], for a response that is text.
     pub fn text(&self, path: &str) -> Result<String, ClientError> {
-        let bytes = self.bytes(path, self.send_get(path, |request| request.call())?)?;
-        String::from_utf8(bytes).map_err(|error| self.unexpected(path, &error.to_string()))
+        self.read_text(&Request::get(path))
     }
 
-    fn url(&self, path: &str) -> String {
-        match &self.via {
-            Some(via) if is_carried_via(path) => {
-                format!("{}/v1/via/{}{path}", self.base, via.member.0)
+    fn exchange<T: DeserializeOwned>(
+        &self,
+        request: &Request,
+        timeout: Option<Duration>,
+    ) -> Result<T, ClientError> {
+        self.read(&request.target, self.send(request, timeout)?)
+    }
+
+    fn read_text(&self, request: &Request) -> Result<String, ClientError> {
+        let bytes = self.bytes(&request.target, self.send(request, Some(self.timeout))?)?;
+        String::from_utf8(bytes)
+            .map_err(|error| self.unexpected(&request.target, &error.to_string()))
+    }
+
+    fn open(
+        &self,
+        request: &Request,
+        timeout: Option<Duration>,
+    ) -> Result<Option<Box<dyn Read + Send>>, ClientError> {
+        match self.send(request, timeout)? {
+            Ok(answer) if answer.status().as_u16() == 204 => Ok(None),
+            Ok(answer) if answer.status().is_success() => {
+                Ok(Some(Box::new(answer.into_body().into_reader())))
             }
-            _ => format!("{}{path}", self.base),
+            failure => self.bytes(&request.target, failure).map(|_| None),
+        }
+    }
+
+    /// Like [`Self::open`], for a route that always has a body.
+    fn open_body(
+        &self,
+        request: &Request,
+        timeout: Option<Duration>,
+    ) -> Result<Box<dyn Read + Send>, ClientError> {
+        self.open(request, timeout)?
+            .ok_or_else(|| self.unexpected(&request.target, "no content"))
+    }
+
+    fn url(&self, method: Method, target: &str) -> String {
+        match &self.via {
+            Some(via) if is_carried_via(method.as_str(), target) => {
+                format!("{}{}", self.base, routes::via_target(via.member, target))
+            }
+            _ => format!("{}{target}", self.base),
         }
     }
 

@@ -3,12 +3,12 @@
 use std::time::Duration;
 
 use mesh30k_api::live::LiveMessage;
+use mesh30k_api::routes;
 use mesh30k_tasks_core::sse::Event;
 
 use super::event_stream::read_events;
 use super::{ApiClient, ClientError};
 
-const PATH: &str = "/v1/live";
 /// Maximum lifetime of a stream. Without it, a silently dropped connection (for example through a
 /// tunnel) would block forever.
 const STREAM_TIMEOUT: Duration = Duration::from_secs(60);
@@ -21,24 +21,12 @@ impl ApiClient {
     ) -> Result<impl Iterator<Item = Result<LiveMessage, ClientError>>, ClientError> {
         // Without a token the stream would work, but lack the `events` message.
         self.token_if_available()?;
-        let answer = self.send_get(PATH, |request| {
-            request
-                .config()
-                .timeout_global(Some(STREAM_TIMEOUT))
-                .build()
-                .call()
-        });
-        let stream = match answer? {
-            Ok(answer) if answer.status().is_success() => answer.into_body().into_reader(),
-            failure => {
-                return Err(self.bytes(PATH, failure).err().unwrap_or_else(|| {
-                    self.unexpected(PATH, "the response is not an event stream")
-                }));
-            }
-        };
-        Ok(read_events(stream).map(|event| {
-            let event = event.map_err(|error| self.unexpected(PATH, &error.to_string()))?;
-            message_of(event).map_err(|error| self.unexpected(PATH, &error.to_string()))
+        let stream = self.open_body(&routes::LIVE.into_request()?, Some(STREAM_TIMEOUT))?;
+
+        let path = routes::LIVE.path();
+        Ok(read_events(stream).map(move |event| {
+            let event = event.map_err(|error| self.unexpected(path, &error.to_string()))?;
+            message_of(event).map_err(|error| self.unexpected(path, &error.to_string()))
         }))
     }
 }

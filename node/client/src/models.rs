@@ -2,9 +2,10 @@
 
 use std::ops::ControlFlow;
 
-use mesh30k_api::model_list::ModelList;
 use mesh30k_api::models::ModelBill;
 use mesh30k_api::problem::Problem;
+use mesh30k_api::routes;
+use mesh30k_api::routes::Request;
 use mesh30k_api::sources::{PROGRESS_EVENT, REPLY_EVENT, Source, Sources};
 use mesh30k_tasks_core::models::{Completion, Payload, ToolCall};
 use mesh30k_types::failure::FailureCode;
@@ -12,11 +13,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
 use super::event_stream::read_events;
-use super::urls::percent_encode;
 use super::{ApiClient, BODY_BYTES_MAX, ClientError, clock};
-
-/// The route of chat completions.
-pub const CHAT_PATH: &str = "/openai/v1/chat/completions";
 
 /// A model's complete answer.
 #[derive(Clone, Debug)]
@@ -36,7 +33,7 @@ pub struct ChatAnswer {
 }
 
 impl ChatAnswer {
-    /// Parses a response of [`CHAT_PATH`] that is not a stream. `url` names the node in errors.
+    /// Parses a response of [`routes::CHAT`] that is not a stream. `url` names the node in errors.
     /// `wall_ms` is 0.
     ///
     /// # Errors
@@ -70,15 +67,10 @@ impl ChatAnswer {
 }
 
 impl ApiClient {
-    /// Lists the models that match all `words`, the best chat model first.
-    pub fn model_list(&self, words: &str) -> Result<ModelList, ClientError> {
-        self.get(&format!("/v1/model-list?words={}", percent_encode(words)))
-    }
-
     /// Sends the body of a chat completion, and waits for the answer without a timeout.
     ///
     /// # Errors
-    /// Same as [`Self::get`]. A refusal has a failure code.
+    /// Same as [`Self::call`]. A refusal has a failure code.
     pub fn chat(&self, request: &impl Serialize) -> Result<ChatAnswer, ClientError> {
         self.chat_with_progress(request, |_| ControlFlow::Continue(()))
     }
@@ -96,12 +88,7 @@ impl ApiClient {
             url: self.base.clone(),
             reason,
         };
-        let sent = self.send_post(CHAT_PATH, |post| {
-            post.config()
-                .timeout_global(None)
-                .build()
-                .send_json(request)
-        })?;
+        let sent = self.send(&Request::post(routes::CHAT.path(), request)?, None)?;
         let response = sent.map_err(|error| lost(error.to_string()))?;
         let status = response.status().as_u16();
         let mut body = response.into_body();
@@ -114,7 +101,8 @@ impl ApiClient {
             return self.chat_answer(status, &Payload::parse(&bytes), started_ms);
         }
         for event in read_events(body.into_reader()) {
-            let event = event.map_err(|error| self.unexpected(CHAT_PATH, &error.to_string()))?;
+            let event =
+                event.map_err(|error| self.unexpected(routes::CHAT.path(), &error.to_string()))?;
             let payload = Payload::of_event(&event);
             match event.name.as_deref() {
                 Some(PROGRESS_EVENT) => {
@@ -151,7 +139,7 @@ fn decode<'a, T: Deserialize<'a>>(url: &str, json: &'a Value) -> Result<T, Clien
 fn unexpected(url: &str, reason: &str) -> ClientError {
     ClientError::Unexpected {
         url: url.to_owned(),
-        path: CHAT_PATH.to_owned(),
+        path: routes::CHAT.path().to_owned(),
         reason: reason.to_owned(),
     }
 }

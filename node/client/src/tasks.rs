@@ -23,11 +23,12 @@ use std::hash::{BuildHasher as _, RandomState};
 use std::io::{self, Read};
 use std::time::Duration;
 
+use mesh30k_api::routes;
 use mesh30k_api::tasks::{
-    AcknowledgeRequest, AgentQuery, CancelAnswer, CancelRequest, LogChunk, PartRow, PartSpec,
-    PartTails, PartUsage, PartsOverview, Program, ProofRow, QuotesAnswer, RESULTS_PAGE_MAX,
-    RetryRequest, TASKS_PAGE_MAX, TaskFilter, TaskOptions, TaskPage, TaskSpec, TaskState,
-    TaskStatus, TimelineEntry, WasmProgram,
+    AcknowledgeRequest, AgentQuery, CancelAnswer, CancelRequest, ChangeParams, EndedParams,
+    ListParams, LogChunk, LogParams, OutputParams, PartRow, PartSpec, PartsParams, Program,
+    ProofRow, RESULTS_PAGE_MAX, RetryRequest, TASKS_PAGE_MAX, TaskFilter, TaskOptions, TaskPage,
+    TaskSpec, TaskState, TaskStatus, TimelineEntry, WasmProgram,
 };
 use mesh30k_ledger::types::Hash;
 use mesh30k_types::blob::BlobRef;
@@ -35,7 +36,6 @@ use mesh30k_types::job::Limits;
 use mesh30k_types::output::{LogStream, OutputIndex};
 
 use crate::clock::wall_us;
-use crate::urls::percent_encode;
 use crate::{ApiClient, ClientError};
 
 /// Duration of one long poll. It is shorter than any request timeout that callers use.
@@ -99,12 +99,7 @@ impl ApiClient {
     /// returns the first one.
     pub fn submit_task(&self, spec: &TaskSpec) -> Result<TaskStatus, ClientError> {
         self.record_via(spec)?;
-        self.vetted(spec.id, self.post("/v1/tasks", spec)?)
-    }
-
-    /// Asks the hosts for their current rates and load.
-    pub fn quotes(&self) -> Result<QuotesAnswer, ClientError> {
-        self.get("/v1/quotes")
+        self.vetted(spec.id, self.call(routes::SUBMIT_TASK.with(spec))?)
     }
 
     /// Lists the tasks, newest first.
@@ -114,13 +109,15 @@ impl ApiClient {
 
     /// Lists the newest `limit` tasks that match a filter, with as many requests as that takes.
     pub fn list_tasks(&self, filter: &TaskFilter, limit: usize) -> Result<TaskPage, ClientError> {
-        let path = format!("/v1/tasks?{}", filter_query(filter));
         join_pages(limit, |before, wanted| {
-            let cursor = match before {
-                Some(id) => format!("&before={id}"),
-                None => String::new(),
-            };
-            let page: TaskPage = self.get(&format!("{path}&limit={wanted}{cursor}"))?;
+            let page = self.call(routes::TASKS.query(&ListParams {
+                state: filter.state,
+                name: filter.name.clone(),
+                token: filter.token,
+                own: filter.own,
+                before: before.map(|id| id.to_string()),
+                limit: Some(wanted),
+            }))?;
             let tasks = page
                 .tasks
                 .into_iter()
@@ -137,18 +134,16 @@ impl ApiClient {
 
     /// Returns the status of the only task whose id starts with the hexadecimal digits in `prefix`.
     pub fn find_task(&self, prefix: &str) -> Result<TaskStatus, ClientError> {
-        self.vetted(prefix, self.get(&format!("/v1/tasks/{prefix}"))?)
+        self.vetted(prefix, self.call(routes::TASK.at(prefix))?)
     }
 
     /// Returns the status of a task once its version exceeds `after`, or after [`POLL`].
     pub fn poll_task(&self, id: &Hash, after: u64) -> Result<TaskStatus, ClientError> {
-        self.vetted(
-            id,
-            self.get(&format!(
-                "/v1/tasks/{id}?after={after}&wait_ms={}",
-                POLL.as_millis()
-            ))?,
-        )
+        let query = ChangeParams {
+            after: Some(after),
+            wait_ms: POLL.as_millis() as u64,
+        };
+        self.vetted(id, self.call(routes::TASK.at(id).query(&query))?)
     }
 
     /// Waits until a task has ended and its unspent money is refunded. A failed task is not an
@@ -186,7 +181,12 @@ impl ApiClient {
         from: u32,
         limit: usize,
     ) -> Result<Vec<PartRow>, ClientError> {
-        self.get(&format!("/v1/tasks/{id}/parts?from={from}&limit={limit}"))
+        let query = PartsParams {
+            from,
+            limit: Some(limit),
+            status: None,
+        };
+        self.call(routes::TASK_PARTS.at(id).query(&query))
     }
 
     /// Lists the next parts in the order in which they ended, skipping `after` of them. The list is
@@ -198,30 +198,12 @@ impl ApiClient {
         after: usize,
         wait: Duration,
     ) -> Result<Vec<PartRow>, ClientError> {
-        self.get(&format!(
-            "/v1/tasks/{id}/results?after={after}&wait_ms={}&inline=true",
-            wait.as_millis()
-        ))
-    }
-
-    /// Lists the parts that are running or queued on a host.
-    pub fn running_parts(&self, id: &Hash) -> Result<Vec<PartRow>, ClientError> {
-        self.get(&format!("/v1/tasks/{id}/running"))
-    }
-
-    /// Returns the totals of a task's parts, and the parts that need attention.
-    pub fn parts_overview(&self, id: &Hash) -> Result<PartsOverview, ClientError> {
-        self.get(&format!("/v1/tasks/{id}/overview"))
-    }
-
-    /// Returns what the running parts have used so far.
-    pub fn parts_usage(&self, id: &Hash) -> Result<Vec<PartUsage>, ClientError> {
-        self.get(&format!("/v1/tasks/{id}/usage"))
-    }
-
-    /// Returns the ends of a part's streams.
-    pub fn part_tails(&self, id: &Hash, part: u32) -> Result<PartTails, ClientError> {
-        self.get(&format!("/v1/tasks/{id}/parts/{part}/tails"))
+        let query = EndedParams {
+            after,
+            wait_ms: wait.as_millis() as u64,
+            inline: true,
+        };
+        self.call(routes::ENDED_PARTS.at(id).query(&query))
     }
 
     /// Reads a piece of a running or finished part's stream, from the byte `offset`.
@@ -232,15 +214,16 @@ impl ApiClient {
         stream: LogStream,
         offset: u64,
     ) -> Result<LogChunk, ClientError> {
-        self.get(&format!(
-            "/v1/tasks/{id}/parts/{part}/log?stream={}&offset={offset}",
-            stream_name(stream)
-        ))
+        self.call(
+            routes::PART_LOG
+                .at(id, part)
+                .query(&LogParams { stream, offset }),
+        )
     }
 
     /// Returns a task's timeline, oldest entry first.
     pub fn task_timeline(&self, id: &Hash) -> Result<Vec<TimelineEntry>, ClientError> {
-        self.get(&format!("/v1/tasks/{id}/timeline"))
+        self.call(routes::TASK_TIMELINE.at(id))
     }
 
     /// Opens a part's output archive, which the node may evict afterwards. Returns `None` if the
@@ -269,7 +252,7 @@ impl ApiClient {
             let request = AcknowledgeRequest {
                 parts: batch.to_vec(),
             };
-            let _: TaskStatus = self.post(&format!("/v1/tasks/{id}/acknowledge"), &request)?;
+            self.call(routes::ACKNOWLEDGE_PARTS.at(id).with(&request))?;
         }
         Ok(())
     }
@@ -280,27 +263,29 @@ impl ApiClient {
         part: u32,
         keep: bool,
     ) -> Result<Option<Box<dyn Read + '_>>, ClientError> {
-        let body = self.get_stream(&format!(
-            "{}?wait_ms={}&keep={keep}",
-            output_path(id, part),
-            POLL.as_millis()
-        ))?;
-        Ok(body.map(|body| Box::new(body) as Box<dyn Read>))
+        let query = OutputParams {
+            wait_ms: POLL.as_millis() as u64,
+            keep,
+        };
+        let body = self.call_stream(routes::PART_OUTPUT.at(id, part).query(&query))?;
+        Ok(body.map(|body| body as Box<dyn Read>))
     }
 
     /// Waits for a part's result and returns its stdout. Fails if the task ends without that
     /// result.
     pub fn part_stdout(&self, id: &Hash, part: u32) -> Result<Vec<u8>, ClientError> {
-        let unexpected = |reason: String| self.unexpected(&output_path(id, part), &reason);
+        let path = routes::PART_OUTPUT.at(id, part).into_request()?.target;
         let mut state = TaskState::Running;
         loop {
             if let Some(archive) = self.part_output(id, part)? {
-                return read_stdout(archive).map_err(|error| unexpected(error.to_string()));
+                return read_stdout(archive)
+                    .map_err(|error| self.unexpected(&path, &error.to_string()));
             }
             if state.has_ended() {
-                return Err(unexpected(format!(
-                    "the part has no result, and the task's state is `{state}`"
-                )));
+                return Err(self.unexpected(
+                    &path,
+                    &format!("the part has no result, and the task's state is `{state}`"),
+                ));
             }
             state = self.task(id)?.state;
         }
@@ -308,26 +293,24 @@ impl ApiClient {
 
     /// Cancels a task and waits for the refund. The task keeps the results that it has.
     pub fn cancel_task(&self, id: &Hash) -> Result<TaskStatus, ClientError> {
-        self.vetted(id, self.post(&format!("/v1/tasks/{id}/cancel"), &())?)
+        self.vetted(id, self.call(routes::CANCEL_TASK.at(id))?)
     }
 
     /// Cancels many tasks, and returns once that is on the node's disk. It does not wait for
     /// refunds.
     pub fn cancel_tasks(&self, request: &CancelRequest) -> Result<CancelAnswer, ClientError> {
-        self.with_new_timeout(BULK_CANCEL_TIMEOUT)
-            .post("/v1/tasks/cancel", request)
+        self.call_within(routes::CANCEL_TASKS.with(request), BULK_CANCEL_TIMEOUT)
     }
 
     /// Runs the unfinished parts of a failed or cancelled task.
     pub fn retry_task(&self, id: &Hash, request: &RetryRequest) -> Result<TaskStatus, ClientError> {
-        self.vetted(id, self.post(&format!("/v1/tasks/{id}/retry"), request)?)
+        self.vetted(id, self.call(routes::RETRY_TASK.at(id).with(request))?)
     }
 
     /// Proves a task's false receipts to the validators. This discloses the input of the affected
     /// parts.
     pub fn prove_task(&self, id: &Hash) -> Result<Vec<ProofRow>, ClientError> {
-        let path = format!("/v1/tasks/{id}/prove");
-        self.with_new_timeout(PROVE_TIMEOUT).post(&path, &())
+        self.call_within(routes::PROVE_TASK.at(id), PROVE_TIMEOUT)
     }
 }
 
@@ -337,27 +320,6 @@ pub const fn stream_name(stream: LogStream) -> &'static str {
         LogStream::Stdout => "stdout",
         LogStream::Stderr => "stderr",
     }
-}
-
-fn filter_query(
-    TaskFilter {
-        state,
-        name,
-        token,
-        own,
-    }: &TaskFilter,
-) -> String {
-    let mut pairs = vec![format!("own={own}")];
-    pairs.extend(state.map(|state| format!("state={state}")));
-    pairs.extend(token.map(|token| format!("token={token}")));
-    if let Some(pattern) = name {
-        pairs.push(format!("name={}", percent_encode(pattern.as_str())));
-    }
-    pairs.join("&")
-}
-
-fn output_path(id: &Hash, part: u32) -> String {
-    format!("/v1/tasks/{id}/parts/{part}/output")
 }
 
 fn read_stdout(mut archive: impl Read) -> io::Result<Vec<u8>> {

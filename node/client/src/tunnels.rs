@@ -4,6 +4,8 @@
 use std::io::{self, ErrorKind, Read as _, Write as _};
 use std::net::TcpStream;
 
+use mesh30k_api::routes;
+use mesh30k_api::tasks::TunnelParams;
 use mesh30k_ledger::types::Hash;
 use mesh30k_types::connectivity::{Target, UPGRADE_PROTOCOL};
 
@@ -26,12 +28,11 @@ impl ApiClient {
         part: u32,
         target: &Target,
     ) -> Result<TcpStream, ClientError> {
-        let query = self
-            .via
-            .as_ref()
-            .map(|via| format!("?via={}", via.member.0))
-            .unwrap_or_default();
-        let path = format!("/v1/tasks/{task}/parts/{part}/tunnel{query}");
+        let via = self.via.as_ref().map(|via| via.member.0);
+        let endpoint = routes::OPEN_TUNNEL
+            .at(&task, part)
+            .query(&TunnelParams { via });
+        let path = endpoint.with(target).into_request()?.target;
         let Some((host, port)) = node_host_and_port(&self.base) else {
             return Err(self.unexpected(
                 &path,

@@ -12,6 +12,7 @@ use std::fs::{self, DirBuilder};
 use std::os::unix::fs::DirBuilderExt as _;
 use std::path::PathBuf;
 
+use mesh30k_api::routes;
 use mesh30k_api::tasks::{Bill, TaskFilter, TaskSpec, TaskStatus};
 use mesh30k_files::{Access, if_present};
 use mesh30k_ledger::types::{Hash, NodeId, TimeMs};
@@ -148,7 +149,7 @@ impl ApiClient {
         };
         if !status.id.to_string().starts_with(&prefix.to_string()) {
             return Err(self.unexpected(
-                "/v1/via",
+                routes::GET_VIA.path(),
                 &format!("node {} answered with another task", via.member),
             ));
         }

@@ -4,7 +4,9 @@
 use std::time::Duration;
 
 use mesh30k_api::accounts::AccountRow;
+use mesh30k_api::routes;
 use mesh30k_api::transactions::{HexBody, TransactionRow};
+use mesh30k_api::wait::Wait;
 use mesh30k_arrival_core::event::{Event, Session};
 use mesh30k_ledger::codec::encode;
 use mesh30k_ledger::features::escrow::{Mandate, MandateTerms};
@@ -393,7 +395,7 @@ impl ApiClient {
         let body = HexBody {
             hex: hex::encode(signed.to_bytes()),
         };
-        Ok(self.post("/v1/transactions", &body)?)
+        Ok(self.call(routes::SUBMIT_TRANSACTION.with(&body))?)
     }
 
     /// Waits until a transaction is final.
@@ -402,8 +404,11 @@ impl ApiClient {
     /// Fails if the ledger rejected the transaction or it is not final within `timeout`.
     pub fn wait_final(&self, id: TxId, timeout: Duration) -> Result<TransactionRow, WalletError> {
         let waited_ms = u64::try_from(timeout.as_millis()).unwrap_or(u64::MAX);
-        let row: TransactionRow =
-            self.get(&format!("/v1/transactions/{id}?wait_ms={waited_ms}"))?;
+        let row = self.call(
+            routes::TRANSACTION
+                .at(&id)
+                .query(&Wait { wait_ms: waited_ms }),
+        )?;
         match (row.status.as_str(), row.succeeded) {
             ("final", Some(true)) => Ok(row),
             ("final", _) => Err(WalletError::Rejected {

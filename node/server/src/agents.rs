@@ -3,18 +3,17 @@
 use axum::Json;
 use axum::extract::State;
 use mesh30k_api::agents::{
-    AttachAnswer, AttachedRow, CheckpointRow, ContextRow, Declaration, GroupAnswer,
-    GroupDeclaration, LogRow, SavedRow, TrialAnswer, TrialRequest,
+    AttachAnswer, AttachedRow, CheckpointRow, ContextParams, ContextRow, Declaration, GroupAnswer,
+    GroupDeclaration, LogRow, SavedRow, TrialAnswer, TrialParams, TrialRequest,
 };
 use mesh30k_api::earnings::AgentEarnings;
+use mesh30k_api::routes;
 use mesh30k_api::work::Accepted;
-use mesh30k_ledger::types::{AgentId, Hash, NodeId, Skill, Uftns};
+use mesh30k_ledger::types::{AgentId, Hash, Skill, Uftns};
 use mesh30k_tasks::attached::{AttachError, Origin};
 use mesh30k_tasks_core::attached::{Offer, OfferKind, Tool, Usage};
 use mesh30k_tasks_core::order::call_price;
 use mesh30k_types::agent_name::AgentName;
-use schemars::JsonSchema;
-use serde::Deserialize;
 
 use super::extract::{Body, Params, Segment};
 use super::problem::{ApiError, sentence};
@@ -23,78 +22,21 @@ use super::state::ApiState;
 
 type Answer<T> = Result<Json<T>, ApiError>;
 
-/// Query parameters of `POST /v1/agents/{name}/trial`.
-#[derive(Deserialize, JsonSchema)]
-#[serde(deny_unknown_fields)]
-struct TrialParams {
-    /// Keep the state that the call saves. By default, the node discards it.
-    #[serde(default)]
-    save_state: bool,
-}
-
-/// Query parameters of `GET /v1/contexts`.
-#[derive(Deserialize, JsonSchema)]
-#[serde(deny_unknown_fields)]
-struct ContextParams {
-    /// The host to ask. The default is this node.
-    node: Option<NodeId>,
-}
-
 pub(super) fn routes() -> Routes {
     Routes::new()
-        .get("/v1/agents", list, "List attached agents")
-        .post("/v1/agents", attach, "Attach an agent")
-        .post(
-            "/v1/agent-groups",
-            attach_group,
-            "Attach subscribers that share one token",
-        )
-        .get("/v1/agents/{name}", show, "Get an attached agent")
-        .get(
-            "/v1/agents/{id}/log",
-            log,
-            "Get an agent's recent log entries, by its name or id",
-        )
-        .get(
-            "/v1/agents/{name}/earnings",
-            earnings,
-            "Get an agent's earnings for the last 24 hours",
-        )
-        .post(
-            "/v1/agents/{name}/trial",
-            trial,
-            "Run an unpaid test call on an agent",
-        )
-        .post(
-            "/v1/agents/{name}/tools",
-            set_tools,
-            "Replace the tools of an attached MCP server",
-        )
-        .post(
-            "/v1/agents/{name}/detach",
-            detach,
-            "Detach an agent and delete its saved definition",
-        )
-        .post(
-            "/v1/agents/{name}/forget",
-            forget,
-            "Detach an agent and delete its state",
-        )
-        .get(
-            "/v1/saved-agents",
-            saved,
-            "List the agents that start with the node",
-        )
-        .get(
-            "/v1/checkpoints",
-            checkpoints,
-            "List agent checkpoints and their replicas",
-        )
-        .get(
-            "/v1/contexts",
-            contexts,
-            "List the shared contexts of one node's agents",
-        )
+        .route(routes::AGENTS, list)
+        .route(routes::ATTACH_AGENT, attach)
+        .route(routes::ATTACH_GROUP, attach_group)
+        .route(routes::AGENT, show)
+        .route(routes::AGENT_LOG, log)
+        .route(routes::AGENT_EARNINGS, earnings)
+        .route(routes::TRY_AGENT, trial)
+        .route(routes::SET_AGENT_TOOLS, set_tools)
+        .route(routes::DETACH_AGENT, detach)
+        .route(routes::FORGET_AGENT, forget)
+        .route(routes::SAVED_AGENTS, saved)
+        .route(routes::CHECKPOINTS, checkpoints)
+        .route(routes::CONTEXTS, contexts)
         .merge(super::reviews::routes())
 }
 

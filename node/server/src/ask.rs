@@ -12,6 +12,7 @@ use axum::http::{HeaderMap, StatusCode};
 use axum::response::Response;
 use futures::FutureExt as _;
 use mesh30k_api::ask::{AskEvent, AskRequest};
+use mesh30k_api::routes;
 use mesh30k_models::{OpenAiError, Request, RequestBody};
 use mesh30k_tasks_core::caller::Caller;
 use mesh30k_tasks_core::models::{Endpoint, ModelAddress, Owners, is_virtual};
@@ -23,11 +24,7 @@ use super::routes::{Answers, Routes, event_stream};
 use super::state::ApiState;
 
 pub(super) fn routes() -> Routes {
-    Routes::new().post(
-        "/v1/ask",
-        ask,
-        "Ask the council or one model a question, and stream the answer",
-    )
+    Routes::new().route(routes::ASK, ask)
 }
 
 async fn ask(

@@ -18,6 +18,7 @@ use mesh30k_api::blobs::{
     BlobQuery, BlobRefs, BlobRow, EvictedBlobs, FetchProgress, NodeBlobs,
 };
 use mesh30k_api::calls::Content as JsonContent;
+use mesh30k_api::routes;
 use mesh30k_blobs::{BlobError, BlobInfo, Blobs, ForeignUsage, Lease, PinSettings};
 use mesh30k_ledger::types::Hash;
 use mesh30k_tasks::UploadError;
@@ -42,46 +43,18 @@ type Answer<T> = Result<Json<T>, ApiError>;
 
 pub(super) fn routes() -> Routes {
     Routes::new()
-        .get("/v1/blobs", list, "List pinned blobs and hosted replicas")
-        .post("/v1/blobs", upload, "Store the request body as a blob")
-        .post("/v1/blob-batches", upload_batch, "Store many small blobs")
-        .post(
-            "/v1/blob-uploads",
-            prepare,
-            "Make room for an upload, and list the blobs that the node lacks",
-        )
-        .post(
-            "/v1/blob-evictions",
-            evict,
-            "Delete another node's blobs, except those that jobs or replicas need",
-        )
-        .get("/v1/blobs/{hash}", show, "Get a blob's size and settings")
-        .get("/v1/blobs/{hash}/content", content, "Read a blob")
-        .get(
-            "/v1/blobs/{hash}/fetch",
-            progress,
-            "Get the progress of a fetch, by the blob's full hash",
-        )
-        .post(
-            "/v1/blobs/{hash}/fetch",
-            fetch,
-            "Fetch a file or directory from other nodes, and wait for it",
-        )
-        .post(
-            "/v1/blobs/{hash}/pin",
-            pin,
-            "Pin a blob, and set its replicas and readers",
-        )
-        .post(
-            "/v1/blobs/{hash}/unpin",
-            unpin,
-            "Remove a blob's pin and replicas",
-        )
-        .post(
-            "/v1/blobs/{hash}/remove",
-            remove,
-            "Delete a blob and its replicas",
-        )
+        .route(routes::BLOBS, list)
+        .route(routes::UPLOAD_BLOB, upload)
+        .route(routes::UPLOAD_BLOB_BATCH, upload_batch)
+        .route(routes::PREPARE_UPLOAD, prepare)
+        .route(routes::EVICT_BLOBS, evict)
+        .route(routes::BLOB, show)
+        .route(routes::BLOB_CONTENT, content)
+        .route(routes::FETCH_PROGRESS, progress)
+        .route(routes::FETCH_BLOB, fetch)
+        .route(routes::PIN_BLOB, pin)
+        .route(routes::UNPIN_BLOB, unpin)
+        .route(routes::REMOVE_BLOB, remove)
 }
 
 fn blobs(state: &ApiState) -> Result<Blobs, ApiError> {

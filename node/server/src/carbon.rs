@@ -6,7 +6,7 @@ mod summary;
 use axum::Json;
 use axum::extract::State;
 use mesh30k_api::carbon::{
-    CarbonAccount, CarbonPage, CreditRow, CreditsAnswer, HostDeclarations, PurposeRow,
+    CarbonAccount, CarbonPage, CreditRow, CreditsAnswer, HostDeclarations, PageQuery, PurposeRow,
 };
 use mesh30k_chain::LedgerReader;
 use mesh30k_ledger::features::accounts::Declaration;
@@ -15,8 +15,6 @@ use mesh30k_ledger::features::governance::{ElectedRole, Endorsements};
 use mesh30k_ledger::query::{self, CarbonReport};
 use mesh30k_ledger::state::{StateError, StateRead};
 use mesh30k_ledger::types::{AccountId, Height, Purpose, Region};
-use schemars::JsonSchema;
-use serde::Deserialize;
 
 pub(super) use self::summary::{SummaryCache, summary};
 use super::extract::{Params, Segment};
@@ -26,15 +24,6 @@ use super::state::ApiState;
 
 /// Maximum number of accounts in the credits list.
 const CREDIT_ROWS: usize = 1_000;
-
-#[derive(Debug, Deserialize, JsonSchema)]
-#[serde(deny_unknown_fields)]
-pub(super) struct PageQuery {
-    /// Height of the first block.
-    from: Option<u64>,
-    /// Keep separate rows for each task.
-    per_task: Option<bool>,
-}
 
 /// Returns one page of totals, starting at block `from`.
 pub(super) async fn report(

@@ -3,17 +3,18 @@
 
 use axum::Json;
 use axum::extract::State;
-use mesh30k_api::conflicts::{ConflictChain, ConflictList, ConflictRow};
+use mesh30k_api::conflicts::{
+    ConflictChain, ConflictList, ConflictLogParams, ConflictParams, ConflictRow,
+};
 use mesh30k_api::harness::Injection;
+use mesh30k_api::routes;
 use mesh30k_api::transactions::HexBody;
 use mesh30k_ledger::codec::decode;
 use mesh30k_ledger::query;
-use mesh30k_ledger::types::{AgentId, SectorId, period_of};
+use mesh30k_ledger::types::period_of;
 use mesh30k_membership_core::conflict::{ConflictId, ResolveCommand, Suspicion};
 use mesh30k_repair::conflicts::{CaseFilter, ConflictError, PAGE_MAX};
 use mesh30k_types::command::{MAX_SIGNED_COMMAND_BYTES, SignedCommand};
-use schemars::JsonSchema;
-use serde::Deserialize;
 
 use super::extract::{Body, Params, Segment, unhex};
 use super::harness::disabled;
@@ -25,46 +26,11 @@ const LIMIT_DEFAULT: u16 = 50;
 
 pub(super) fn routes() -> Routes {
     Routes::new()
-        .get(
-            "/v1/conflicts",
-            list,
-            "List conflicts that are open or keep an agent in quarantine",
-        )
-        .get("/v1/conflicts/log", chain, "Read a sector's conflict log")
-        .get(
-            "/v1/conflicts/{id}",
-            show,
-            "Get a conflict and its evidence",
-        )
-        .post(
-            "/v1/conflicts/resolutions",
-            resolve,
-            "Resolve a conflict with a signed operator command",
-        )
-        .post(
-            "/v1/harness/conflicts",
-            inject,
-            "Test networks only: inject faults, suspicions or conflicts",
-        )
-}
-
-#[derive(Debug, Deserialize, JsonSchema)]
-#[serde(deny_unknown_fields)]
-struct ConflictParams {
-    /// Includes closed conflicts.
-    all: Option<bool>,
-    sector: Option<SectorId>,
-    agent: Option<AgentId>,
-    /// Maximum number of results, from 1 to 1000. Defaults to 50.
-    limit: Option<u16>,
-}
-
-#[derive(Debug, Deserialize, JsonSchema)]
-#[serde(deny_unknown_fields)]
-struct ConflictLogParams {
-    sector: SectorId,
-    /// Returns only records after this record number.
-    after: Option<u64>,
+        .route(routes::CONFLICTS, list)
+        .route(routes::CONFLICT_LOG, chain)
+        .route(routes::CONFLICT, show)
+        .route(routes::RESOLVE_CONFLICT, resolve)
+        .route(routes::INJECT_CONFLICT, inject)
 }
 
 async fn list(

@@ -15,6 +15,7 @@ use futures::{FutureExt as _, StreamExt as _, stream};
 use mesh30k_api::conversations::{
     ConversationRow, FactRequest, PartnersRequest, TranscriptEntry, TurnEvent, TurnRequest,
 };
+use mesh30k_api::routes;
 use mesh30k_api::work::Accepted;
 use mesh30k_models::OpenAiError;
 use mesh30k_models::conversation::{AgentCaller, Chat, ConversationError};
@@ -32,42 +33,14 @@ type Name = Segment<AgentName>;
 
 pub(super) fn routes() -> Routes {
     Routes::new()
-        .get(
-            "/v1/conversations",
-            list,
-            "List conversations, most recently used first",
-        )
-        .get(
-            "/v1/conversations/{name}",
-            show,
-            "Get a conversation's members, token budgets and pinned facts",
-        )
-        .post(
-            "/v1/conversations/{name}",
-            set_partners,
-            "Create a conversation, or hand it over to other partners",
-        )
-        .post(
-            "/v1/conversations/{name}/turns",
-            turn,
-            "Send new messages and stream the answers",
-        )
-        .get(
-            "/v1/conversations/{name}/transcript",
-            transcript,
-            "Get a conversation's full transcript",
-        )
-        .post(
-            "/v1/conversations/{name}/pin",
-            pin,
-            "Pin a fact, so that it is in every prompt",
-        )
-        .post("/v1/conversations/{name}/unpin", unpin, "Unpin a fact")
-        .post(
-            "/v1/conversations/{name}/delete",
-            delete,
-            "Delete a conversation and its transcript",
-        )
+        .route(routes::CONVERSATIONS, list)
+        .route(routes::CONVERSATION, show)
+        .route(routes::SET_PARTNERS, set_partners)
+        .route(routes::TAKE_TURN, turn)
+        .route(routes::TRANSCRIPT, transcript)
+        .route(routes::PIN_FACT, pin)
+        .route(routes::UNPIN_FACT, unpin)
+        .route(routes::DELETE_CONVERSATION, delete)
 }
 
 /// Returns the caller's access to the node's conversations.

@@ -3,6 +3,7 @@
 use axum::Json;
 use axum::extract::State;
 use mesh30k_api::data_sets::{DataSearch, DataSet, MemberData, check_search};
+use mesh30k_api::routes;
 use mesh30k_types::failure::{Failure, FailureCode};
 use mesh30k_types::host_dir::DirName;
 
@@ -15,22 +16,10 @@ type Answer<T> = Result<Json<T>, ApiError>;
 
 pub(super) fn routes() -> Routes {
     Routes::new()
-        .get("/v1/data-sets", list, "List this machine's data sets")
-        .post(
-            "/v1/data-sets",
-            add,
-            "Offer a directory of this machine to native jobs",
-        )
-        .post(
-            "/v1/data-sets/search",
-            search,
-            "Ask the members for their data sets, and which paths their jobs find",
-        )
-        .post(
-            "/v1/data-sets/{name}/remove",
-            remove,
-            "Stop offering a data set",
-        )
+        .route(routes::DATA_SETS, list)
+        .route(routes::ADD_DATA_SET, add)
+        .route(routes::SEARCH_DATA_SETS, search)
+        .route(routes::REMOVE_DATA_SET, remove)
 }
 
 async fn list(State(state): State<ApiState>) -> Answer<Vec<DataSet>> {

@@ -4,6 +4,7 @@ use axum::Extension;
 use axum::Json;
 use axum::extract::State;
 use mesh30k_api::environments::{Environment, EnvironmentRequest};
+use mesh30k_api::routes;
 use mesh30k_tasks_core::caller::Caller;
 use mesh30k_types::failure::{Failure, FailureCode};
 use mesh30k_types::native::ENVIRONMENT_BYTES_MAX;
@@ -17,11 +18,7 @@ use super::state::ApiState;
 const REQUEST_BYTES_MAX: usize = 2 * ENVIRONMENT_BYTES_MAX as usize;
 
 pub(super) fn routes() -> Routes {
-    Routes::new().post(
-        "/v1/environments",
-        resolve,
-        "Resolve a conda or Python environment to exact versions",
-    )
+    Routes::new().route(routes::RESOLVE_ENVIRONMENT, resolve)
 }
 
 async fn resolve(

@@ -4,9 +4,11 @@ use axum::Extension;
 use axum::Json;
 use axum::extract::State;
 use mesh30k_api::events::{
-    EventAccepted, EventAgentsPage, EventReport, PlanAnswer, PlanRequest, Until,
+    AgentsParams, EventAccepted, EventAgentsPage, EventReport, ListParams, PlanAnswer, PlanRequest,
+    ReportParams, StartParams,
 };
 use mesh30k_api::transactions::HexBody;
+use mesh30k_api::wait::Wait;
 use mesh30k_arrival::{Admission, EventError};
 use mesh30k_arrival_core::event::{
     EventId, InvalidEvent, MAX_NAMED_AGENTS, MAX_PAYLOAD_LEN, SignedEvent,
@@ -16,10 +18,8 @@ use mesh30k_ledger::key_policy::KeyPolicy;
 use mesh30k_ledger::types::{AgentId, Capabilities};
 use mesh30k_membership::mesh::Events;
 use mesh30k_tasks_core::caller::Caller;
-use schemars::JsonSchema;
-use serde::Deserialize;
 
-use super::extract::{Body, Params, Segment, Wait, unhex};
+use super::extract::{Body, Params, Segment, unhex};
 use super::problem::{ApiError, sentence};
 use super::routes::AcceptedResponse;
 use super::state::ApiState;
@@ -33,15 +33,6 @@ const EVENT_BYTES_MAX: usize = 2 * (MAX_PAYLOAD_LEN + 8 * MAX_NAMED_AGENTS) + 1_
 const EVENT_ROWS: usize = 20;
 /// Maximum and default number of agents in a page.
 const PAGE_AGENTS_MAX: usize = 5_000;
-
-/// Query parameters. `force=true` starts the event even if its target time T is too soon for the
-/// required lead time.
-#[derive(Debug, Default, Deserialize, JsonSchema)]
-#[serde(deny_unknown_fields)]
-pub(super) struct StartParams {
-    #[serde(default)]
-    force: bool,
-}
 
 fn events(state: &ApiState) -> Result<Events<'_>, ApiError> {
     let member = state.member()?;
@@ -121,13 +112,6 @@ fn signed_event(body: &HexBody) -> Result<SignedEvent, ApiError> {
     })
 }
 
-/// Query parameters of the event list.
-#[derive(Debug, Deserialize, JsonSchema)]
-#[serde(deny_unknown_fields)]
-pub(super) struct ListParams {
-    limit: Option<usize>,
-}
-
 /// Lists the events started on this node, newest first.
 pub(super) async fn list(
     State(state): State<ApiState>,
@@ -141,18 +125,6 @@ pub(super) async fn list(
     ))
 }
 
-/// Query parameters of the event report.
-#[derive(Debug, Deserialize, JsonSchema)]
-#[serde(deny_unknown_fields)]
-pub(super) struct ReportParams {
-    /// How long to wait, in milliseconds; at most one minute.
-    #[serde(default)]
-    wait_ms: u64,
-    /// The state to wait for.
-    #[serde(default)]
-    until: Until,
-}
-
 pub(super) async fn report(
     State(state): State<ApiState>,
     Segment(id): Segment<EventId>,
@@ -164,16 +136,6 @@ pub(super) async fn report(
         .wait_until(id, until, Wait { wait_ms }.duration())
         .await;
     Ok(Json(report.ok_or_else(|| missing(id))?))
-}
-
-/// Query parameters of a page of agents.
-#[derive(Debug, Deserialize, JsonSchema)]
-#[serde(deny_unknown_fields)]
-pub(super) struct AgentsParams {
-    /// The `next` value of the previous page.
-    after: Option<u64>,
-    /// From 1 to 5,000.
-    limit: Option<usize>,
 }
 
 pub(super) async fn agents(

@@ -4,7 +4,6 @@
 use std::fmt::Display;
 use std::str::FromStr;
 use std::sync::Arc;
-use std::time::Duration;
 
 use aide::OperationInput;
 use aide::generate::GenContext;
@@ -22,15 +21,12 @@ use mesh30k_api::proposals::VOTERS_MAX;
 use mesh30k_ledger::types::AccountId;
 use mesh30k_tasks_core::models::REQUEST_BYTES_MAX;
 use schemars::{JsonSchema, json_schema};
-use serde::Deserialize;
 use serde::de::DeserializeOwned;
 
 use super::problem::ApiError;
 use super::server::BODY_BYTES_MAX;
 use super::shares::{CALLER_CHARGED_BYTES_MAX, Share};
 
-/// Maximum duration of a long poll.
-const WAIT_MS_MAX: u64 = 60_000;
 /// The estimated memory of a JSON value in a struct, apart from its text. The limit leaves 41
 /// values for each of a task's 100,000 parts.
 const VALUE_BYTES: usize = 64;
@@ -60,22 +56,6 @@ pub(super) struct Segment<T>(pub(super) T);
 
 /// The route's path parameters, as a struct with one field for each.
 pub(super) struct Segments<T>(pub(super) T);
-
-/// The `wait_ms` long-poll parameter.
-#[derive(Debug, Default, Deserialize, JsonSchema)]
-#[serde(deny_unknown_fields)]
-pub(super) struct Wait {
-    /// Time to wait for the result, in milliseconds. Capped at one minute.
-    #[serde(default)]
-    pub(super) wait_ms: u64,
-}
-
-impl Wait {
-    /// Returns the wait time, capped at one minute.
-    pub(super) fn duration(&self) -> Duration {
-        Duration::from_millis(self.wait_ms.min(WAIT_MS_MAX))
-    }
-}
 
 impl<S: Send + Sync, const BYTES_MAX: usize> FromRequest<S> for RawBody<BYTES_MAX> {
     type Rejection = ApiError;

@@ -4,15 +4,13 @@ use std::collections::BTreeSet;
 
 use axum::Json;
 use axum::extract::State;
-use mesh30k_api::feeds::{EmergencyRow, IntensityAnswer, IntensityFeed, ZoneIntensity};
+use mesh30k_api::feeds::{EmergencyRow, IntensityAnswer, IntensityFeed, ZoneFilter, ZoneIntensity};
 use mesh30k_ledger::features::carbon::{FRESH_MS, Intensity};
 use mesh30k_ledger::features::emergency::Emergency;
 use mesh30k_ledger::query;
 use mesh30k_ledger::state::{StateError, StateRead};
 use mesh30k_ledger::types::{ElectedRole, TimeMs, Zone};
 use mesh30k_runtime::clock;
-use schemars::JsonSchema;
-use serde::Deserialize;
 
 use super::extract::Params;
 use super::ledger::blocking;
@@ -21,12 +19,6 @@ use super::state::ApiState;
 
 /// An answer may list every zone, so it has only the last day of each history.
 const SHOWN_HISTORY_MS: u64 = 24 * 3_600_000;
-
-#[derive(Debug, Deserialize, JsonSchema)]
-#[serde(deny_unknown_fields)]
-pub(super) struct ZoneFilter {
-    zone: Option<Zone>,
-}
 
 /// Returns the effective carbon intensity of one zone, or of all known zones.
 pub(super) async fn intensity(

@@ -8,6 +8,7 @@ use axum::Json;
 use axum::extract::State;
 use mesh30k_api::parameters::{ConstitutionAnswer, ParameterRow};
 use mesh30k_api::roles::RoleHolderRow;
+use mesh30k_api::routes;
 use mesh30k_api::validators::{CandidateRow, ValidatorRow, ValidatorsAnswer};
 use mesh30k_ledger::features::governance::{Constitution, ElectedRole};
 use mesh30k_ledger::features::staking::StakeRole;
@@ -28,42 +29,18 @@ use super::state::ApiState;
 
 pub(super) fn routes() -> Routes {
     Routes::new()
-        .get(
-            "/v1/proposals",
-            proposals::list,
-            "List proposals and their tallies",
-        )
-        .post(
-            "/v1/proposals/simulate",
-            proposals::simulate,
-            "Show what a proposal would change if executed now",
-        )
-        .get("/v1/proposals/{id}", proposals::show, "Get a proposal")
-        .get(
-            "/v1/proposals/{id}/votes",
-            proposals::votes,
-            "List the votes on a proposal",
-        )
-        .get(
-            "/v1/delegations/{account}",
-            proposals::delegations,
-            "List an account's delegates and delegators",
-        )
-        .get("/v1/parameters", parameters, "List the current parameters")
-        .get(
-            "/v1/constitution",
-            constitution,
-            "Get the limits that no vote can change",
-        )
-        .get("/v1/freezes", safety::freezes, "List active freezes")
-        .get(
-            "/v1/policy",
-            safety::policy,
-            "List the denied modules, agents and skills",
-        )
-        .get("/v1/roles", roles, "List role holders")
-        .get("/v1/operators", operators, "Get the current operator keys")
-        .get("/v1/validators", validators, "List validators")
+        .route(routes::PROPOSALS, proposals::list)
+        .route(routes::SIMULATE_PROPOSAL, proposals::simulate)
+        .route(routes::PROPOSAL, proposals::show)
+        .route(routes::PROPOSAL_VOTES, proposals::votes)
+        .route(routes::DELEGATIONS, proposals::delegations)
+        .route(routes::PARAMETERS, parameters)
+        .route(routes::CONSTITUTION, constitution)
+        .route(routes::FREEZES, safety::freezes)
+        .route(routes::POLICY, safety::policy)
+        .route(routes::ROLES, roles)
+        .route(routes::OPERATORS, operators)
+        .route(routes::VALIDATORS, validators)
 }
 
 async fn parameters(State(state): State<ApiState>) -> Result<Json<Vec<ParameterRow>>, ApiError> {

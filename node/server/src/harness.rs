@@ -3,28 +3,12 @@
 
 use axum::Json;
 use axum::extract::State;
-use mesh30k_api::harness::{PauseRow, ReleaseRow};
-use mesh30k_arrival_core::event::EventId;
-use mesh30k_ledger::types::TxId;
+use mesh30k_api::harness::{PauseParams, PauseRow, ReleaseParams, ReleaseRow};
 use mesh30k_runtime::supervise;
-use schemars::JsonSchema;
-use serde::Deserialize;
 
 use super::extract::{Params, Segment};
 use super::problem::ApiError;
 use super::state::ApiState;
-
-#[derive(Debug, Deserialize, JsonSchema)]
-#[serde(deny_unknown_fields)]
-pub(super) struct ReleaseParams {
-    event: EventId,
-}
-
-#[derive(Debug, Deserialize, JsonSchema)]
-#[serde(deny_unknown_fields)]
-pub(super) struct PauseParams {
-    freeze: Option<TxId>,
-}
 
 pub(super) async fn releases(
     State(state): State<ApiState>,

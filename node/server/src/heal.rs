@@ -4,6 +4,7 @@
 use axum::Json;
 use axum::extract::State;
 use mesh30k_api::heal::HealReport;
+use mesh30k_api::routes;
 use mesh30k_api::transactions::HexBody;
 use mesh30k_ledger::codec::decode;
 use mesh30k_ledger::types::Scope;
@@ -17,16 +18,8 @@ use super::state::ApiState;
 
 pub(super) fn routes() -> Routes {
     Routes::new()
-        .get(
-            "/v1/heal/{scope}",
-            dry_run,
-            "Preview the repairs for a part of the mesh (dry run)",
-        )
-        .post(
-            "/v1/heal",
-            heal,
-            "Repair a part of the mesh with a signed operator command",
-        )
+        .route(routes::PREVIEW_HEAL, dry_run)
+        .route(routes::HEAL, heal)
 }
 
 async fn dry_run(

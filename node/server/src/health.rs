@@ -4,6 +4,7 @@ use axum::Json;
 use axum::extract::State;
 use mesh30k_api::event_log::Change;
 use mesh30k_api::health::HealthReport;
+use mesh30k_api::routes;
 use mesh30k_api::transactions::HexBody;
 use mesh30k_ledger::codec::decode;
 use mesh30k_membership::health::ApplyBreakerError;
@@ -20,21 +21,9 @@ const BRIEF_BREAKERS: usize = 16;
 
 pub(super) fn routes() -> Routes {
     Routes::new()
-        .get(
-            "/v1/health",
-            show,
-            "Get the operating mode, tripped circuit breakers and failures",
-        )
-        .post(
-            "/v1/breakers",
-            order,
-            "Open or close a circuit breaker with a signed operator command",
-        )
-        .get(
-            "/v1/event-log",
-            event_log,
-            "List state changes and their reasons, newest first",
-        )
+        .route(routes::HEALTH, show)
+        .route(routes::COMMAND_BREAKER, order)
+        .route(routes::EVENT_LOG, event_log)
 }
 
 pub(super) fn brief(state: &ApiState) -> HealthReport {

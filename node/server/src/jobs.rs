@@ -3,6 +3,7 @@
 use axum::Json;
 use axum::extract::State;
 use mesh30k_api::jobs::{JobList, StopJobs, StoppedJobs};
+use mesh30k_api::routes;
 
 use super::extract::Body;
 use super::problem::ApiError;
@@ -13,26 +14,10 @@ type Answer<T> = Result<Json<T>, ApiError>;
 
 pub(super) fn routes() -> Routes {
     Routes::new()
-        .get(
-            "/v1/jobs",
-            list,
-            "List the jobs that run or wait on this machine",
-        )
-        .post(
-            "/v1/jobs/stop",
-            stop,
-            "Stop jobs on this machine, so that they run again elsewhere",
-        )
-        .post(
-            "/v1/jobs/drain",
-            drain,
-            "Let running jobs finish, and take no new ones",
-        )
-        .post(
-            "/v1/jobs/resume",
-            resume,
-            "Take jobs again, including those that were stopped",
-        )
+        .route(routes::JOBS, list)
+        .route(routes::STOP_JOBS, stop)
+        .route(routes::DRAIN_JOBS, drain)
+        .route(routes::RESUME_JOBS, resume)
 }
 
 async fn list(State(state): State<ApiState>) -> Answer<JobList> {

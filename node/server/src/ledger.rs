@@ -2,11 +2,12 @@
 
 use axum::Json;
 use axum::extract::State;
-use mesh30k_api::accounts::{AccountRow, KeysAnswer};
-use mesh30k_api::blocks::BlockRow;
+use mesh30k_api::accounts::{AccountRow, KeysAnswer, Limit};
+use mesh30k_api::blocks::{BlockName, BlockRow};
 use mesh30k_api::transactions::{
     BatchAnswer, BatchBody, HexBody, HistoryRow, RefusedRow, TransactionRow,
 };
+use mesh30k_api::wait::Wait;
 use mesh30k_chain::{EvidenceRow, LedgerHandle, MempoolError, SubmitError, TxStatus};
 use mesh30k_consensus::storage::StoreError;
 use mesh30k_ledger::block::MAX_TRANSACTIONS;
@@ -18,10 +19,8 @@ use mesh30k_ledger::transaction::SignedTransaction;
 use mesh30k_ledger::types::{AccountId, Hash, Height, TxId};
 use mesh30k_membership::mesh::FreezeError;
 use mesh30k_tasks::gate;
-use schemars::JsonSchema;
-use serde::Deserialize;
 
-use super::extract::{Body, Params, Segment, Wait, unhex};
+use super::extract::{Body, Params, Segment, unhex};
 use super::problem::{ApiError, sentence};
 use super::routes::Submitted;
 use super::rows::{payment_row, transaction_row};
@@ -34,35 +33,6 @@ const HISTORY_ROWS: usize = 20;
 const HISTORY_ROWS_MAX: usize = 200;
 /// Where to get a pruned block.
 const ASK_ARCHIVE: &str = "ask an archive node, if the network has one";
-
-#[derive(Debug, Deserialize, JsonSchema)]
-#[serde(deny_unknown_fields)]
-pub(super) struct Limit {
-    limit: Option<usize>,
-}
-
-/// A block's height, or `latest`.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, JsonSchema)]
-#[schemars(with = "String", extend("pattern" = "^(latest|[0-9]+)$"))]
-pub(super) enum BlockName {
-    Latest,
-    At(Height),
-}
-
-#[derive(Debug, PartialEq, Eq, thiserror::Error)]
-#[error("expected a block height or `latest`")]
-pub(super) struct InvalidBlockName;
-
-impl std::str::FromStr for BlockName {
-    type Err = InvalidBlockName;
-
-    fn from_str(text: &str) -> Result<Self, Self::Err> {
-        if text == "latest" {
-            return Ok(Self::Latest);
-        }
-        text.parse().map(Self::At).map_err(|_| InvalidBlockName)
-    }
-}
 
 pub(super) async fn genesis(State(state): State<ApiState>) -> Json<Genesis> {
     Json(state.ledger().reader().genesis().clone())

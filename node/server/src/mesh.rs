@@ -2,13 +2,13 @@
 
 use axum::Json;
 use axum::extract::State;
-use mesh30k_api::mesh::{AgentRow, FoundRow, HistoryAnswer, MeshLayout, MeshTree, StatisticsRow};
-use mesh30k_ledger::types::{AgentClass, AgentId, ClusterId, NodeId, Region, SectorId};
+use mesh30k_api::mesh::{
+    AgentParams, AgentRow, FindParams, FoundRow, HistoryAnswer, HistoryParams, MeshLayout,
+    MeshTree, StatisticsParams, StatisticsRow,
+};
 use mesh30k_membership::mesh::{AgentFilter, StatisticsBy};
 use mesh30k_membership_core::agent_state::AgentState;
 use mesh30k_membership_core::registry::{Capabilities, Query, Record, Resolution, SortKey};
-use schemars::JsonSchema;
-use serde::Deserialize;
 
 use super::extract::Params;
 use super::problem::ApiError;
@@ -23,59 +23,6 @@ const AGENT_ROWS_MAX: usize = 50_000;
 /// Default number of search results.
 pub(super) const FOUND_ROWS: usize = 10;
 const FOUND_ROWS_MAX: usize = 10_000;
-
-/// Query parameters of `GET /v1/mesh/find`.
-#[derive(Debug, Deserialize, JsonSchema)]
-#[serde(deny_unknown_fields)]
-pub(super) struct FindParams {
-    /// Comma-separated capability names. An agent must have all of them.
-    #[serde(default)]
-    capability: String,
-    /// Text that the agent's name must contain, ignoring case. Only attached agents have names.
-    name: Option<String>,
-    n: Option<usize>,
-    max_score: Option<u16>,
-    class: Option<AgentClass>,
-    region: Option<Region>,
-    sector: Option<SectorId>,
-    cluster: Option<ClusterId>,
-    /// An agent state such as `offline`, or `any`. Defaults to `active`.
-    state: Option<String>,
-    #[serde(default)]
-    green: bool,
-    /// Sort key: `score`, `impedance`, `price`, `reliability` or `drift`.
-    sort: Option<String>,
-}
-
-/// Query parameters of `GET /v1/mesh/statistics`.
-#[derive(Debug, Deserialize, JsonSchema)]
-#[serde(deny_unknown_fields)]
-pub(super) struct StatisticsParams {
-    /// Grouping: `mesh`, `sector` or `cluster`.
-    by: Option<String>,
-}
-
-/// Query parameters of `GET /v1/mesh/history`. Set either `agent` or `sector`.
-#[derive(Debug, Deserialize, JsonSchema)]
-#[serde(deny_unknown_fields)]
-pub(super) struct HistoryParams {
-    agent: Option<AgentId>,
-    sector: Option<SectorId>,
-    /// `hour` (1-minute periods), `day` (30-minute periods) or `week` (3-hour periods).
-    resolution: Option<String>,
-}
-
-#[derive(Debug, Deserialize, JsonSchema)]
-#[serde(deny_unknown_fields)]
-pub(super) struct AgentParams {
-    sector: Option<SectorId>,
-    cluster: Option<ClusterId>,
-    node: Option<NodeId>,
-    agent: Option<AgentId>,
-    class: Option<AgentClass>,
-    state: Option<String>,
-    limit: Option<usize>,
-}
 
 pub(super) async fn tree(State(state): State<ApiState>) -> Result<Json<MeshTree>, ApiError> {
     let tree = state.member()?.mesh.tree().await;

@@ -2,10 +2,9 @@
 
 use axum::Json;
 use axum::extract::State;
-use mesh30k_api::model_list::ModelList;
+use mesh30k_api::model_list::{ModelList, ModelListParams};
 use mesh30k_api::model_listing::ModelListing;
-use schemars::JsonSchema;
-use serde::Deserialize;
+use mesh30k_api::routes;
 
 use super::extract::Params;
 use super::market::model_listings;
@@ -13,20 +12,8 @@ use super::problem::ApiError;
 use super::routes::Routes;
 use super::state::ApiState;
 
-#[derive(Deserialize, JsonSchema)]
-#[serde(deny_unknown_fields)]
-struct ModelListParams {
-    /// Words that a model's name, or the description of its file, must contain.
-    #[serde(default)]
-    words: String,
-}
-
 pub(super) fn routes() -> Routes {
-    Routes::new().get(
-        "/v1/model-list",
-        list,
-        "List the models with their files, servers and scores, the best first",
-    )
+    Routes::new().route(routes::MODEL_LIST, list)
 }
 
 async fn list(

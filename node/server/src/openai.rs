@@ -8,6 +8,8 @@ use axum::middleware::Next;
 use axum::response::{IntoResponse as _, Response};
 use futures::FutureExt as _;
 use mesh30k_api::problem::Problem;
+use mesh30k_api::routes;
+use mesh30k_api::routes::Route;
 use mesh30k_models::calls::CallGroup;
 use mesh30k_models::{Dropped, OpenAiError, Request, RequestBody};
 use mesh30k_tasks_core::caller::Caller;
@@ -30,28 +32,42 @@ const PROBLEM_BYTES_MAX: usize = 64 << 10;
 const OPTIONS_DENIED_TO_JOBS: [&str; 2] = ["checks", "conversation"];
 
 pub(super) fn routes() -> Routes {
-    let models = Routes::new()
-        .undescribed_get("/openai/v1/models", list)
-        .undescribed_get("/openai/v1/models/{*id}", describe);
-    let paths = Endpoint::ALL
-        .into_iter()
-        .map(|endpoint| (endpoint, endpoint.server_path()));
-    let alias = (Endpoint::LlamaCompletion, "/completions".to_owned());
-    paths
-        .chain([alias])
-        .fold(models, |routes, (endpoint, path)| {
-            let path = format!("{ROOT}{path}");
-            if endpoint.info().is_form {
-                let handler = move |state, caller, job_budget, headers, form| {
-                    respond_to_form(endpoint, state, caller, job_budget, headers, form)
-                };
-                return routes.undescribed_post(&path, handler);
-            }
-            let handler = move |state, caller, job_budget, headers, body| {
+    let mut all = Routes::new()
+        .undescribed(routes::OPENAI_MODELS.route(), list)
+        .undescribed(routes::OPENAI_MODEL.route(), describe);
+    all = all.undescribed(
+        routes::LLAMA_COMPLETIONS.route(),
+        |state, caller, job_budget, headers, body| {
+            respond(
+                Endpoint::LlamaCompletion,
+                state,
+                caller,
+                job_budget,
+                headers,
+                body,
+            )
+        },
+    );
+
+    for endpoint in Endpoint::ALL {
+        let Some(route) = route_of(endpoint) else {
+            continue;
+        };
+        all = if endpoint.info().is_form {
+            all.undescribed(route, move |state, caller, job_budget, headers, form| {
+                respond_to_form(endpoint, state, caller, job_budget, headers, form)
+            })
+        } else {
+            all.undescribed(route, move |state, caller, job_budget, headers, body| {
                 respond(endpoint, state, caller, job_budget, headers, body)
-            };
-            routes.undescribed_post(&path, handler)
-        })
+            })
+        };
+    }
+    all
+}
+
+fn route_of(endpoint: Endpoint) -> Option<Route> {
+    Route::find("POST", &format!("{ROOT}{}", endpoint.server_path()))
 }
 
 async fn respond_to_form(
@@ -244,5 +260,12 @@ mod tests {
             .scope(async { [charge_copy(&body).is_ok(), charge_copy(&body).is_ok()] })
             .await;
         assert_eq!(charged, [true, false]);
+    }
+
+    #[test]
+    fn every_endpoint_of_a_model_has_a_row() {
+        for endpoint in Endpoint::ALL {
+            assert!(route_of(endpoint).is_some(), "{}", endpoint.server_path());
+        }
     }
 }

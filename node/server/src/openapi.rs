@@ -7,7 +7,6 @@ use axum::Json;
 use axum::http::header;
 use axum::response::IntoResponse as _;
 use mesh30k_api::live::LiveMessage;
-use mesh30k_api::permissions::Permission;
 use mesh30k_api::problem::Problem;
 use schemars::Schema;
 use schemars::generate::SchemaSettings;
@@ -18,7 +17,7 @@ use super::auth;
 use super::bearer::SCHEMES;
 use super::ledger::blocking;
 use super::problem::{self, ApiError, PROBLEM_JSON};
-use super::routes::{Answers, Route, Routes, event_stream};
+use super::routes::{Answers, Described, event_stream};
 use super::server::routes;
 
 const ABOUT: &str = "The local HTTP API of a mesh30k node. Amounts are integers in uFTNS \
@@ -27,8 +26,8 @@ const ABOUT: &str = "The local HTTP API of a mesh30k node. Amounts are integers 
 
 /// Returns the OpenAPI description that `GET /v1/openapi.json` serves.
 pub fn description() -> Value {
-    let Routes { list, .. } = routes();
-    let description = generate::in_context(|context| describe(&list, context));
+    let described = routes().described;
+    let description = generate::in_context(|context| describe(&described, context));
     generate::reset_context();
     description
 }
@@ -47,7 +46,7 @@ pub(super) async fn serve() -> Result<UseApi<axum::response::Response, Json<Valu
     )
 }
 
-fn describe(routes: &[Route], context: &mut GenContext) -> Value {
+fn describe(routes: &[Described], context: &mut GenContext) -> Value {
     // An optional field may be omitted in requests but is always present in responses. A type
     // therefore needs separate request and response schemas. Request schemas are inlined, and
     // response schemas are named components.
@@ -61,8 +60,8 @@ fn describe(routes: &[Route], context: &mut GenContext) -> Value {
 
     context.schema = settings.for_serialize().into_generator();
     let mut paths = json!({});
-    for (route, mut operation) in routes.iter().zip(operations) {
-        let answers = (route.answers)(context, &mut operation).into_iter();
+    for (Described { route, answers, .. }, mut operation) in routes.iter().zip(operations) {
+        let answers = answers(context, &mut operation).into_iter();
         let responses = operation.responses.get_or_insert_default();
         responses.responses.extend(
             answers.filter_map(|(status, answer)| Some((status?, ReferenceOr::Item(answer)))),
@@ -73,7 +72,7 @@ fn describe(routes: &[Route], context: &mut GenContext) -> Value {
                 ReferenceOr::ref_("#/components/responses/Problem"),
             );
         }
-        paths[route.path][route.method] = json!(operation);
+        paths[route.path][route.method.as_str().to_lowercase()] = json!(operation);
     }
     json!({
         "openapi": "3.1.0",
@@ -83,19 +82,20 @@ fn describe(routes: &[Route], context: &mut GenContext) -> Value {
     })
 }
 
-fn request(route: &Route, context: &mut GenContext) -> Operation {
+fn request(Described { route, takes, .. }: &Described, context: &mut GenContext) -> Operation {
+    let method = route.method.as_str().to_lowercase();
     let words = route
         .path
         .split(|letter: char| !letter.is_ascii_alphanumeric());
     let words: Vec<&str> = words.filter(|word| !["", "v1"].contains(word)).collect();
     let mut operation = Operation {
-        operation_id: Some(format!("{}_{}", route.method, words.join("_"))),
+        operation_id: Some(format!("{method}_{}", words.join("_"))),
         tags: words.iter().take(1).map(ToString::to_string).collect(),
         summary: Some(route.summary.to_owned()),
         ..Operation::default()
     };
-    (route.takes)(context, &mut operation);
-    for scheme in auth::schemes(Permission::of(&route.method.to_uppercase(), route.path)) {
+    takes(context, &mut operation);
+    for scheme in auth::schemes(route.permission) {
         scheme.opens(&mut operation);
     }
     for parameter in operation
@@ -181,13 +181,14 @@ mod tests {
     #[test]
     fn every_route_describes_its_response() {
         let description = description();
-        for Route { method, path, .. } in routes().list {
-            let answers = description["paths"][path][method]["responses"]
+        for Described { route, .. } in routes().described {
+            let method = route.method.as_str().to_lowercase();
+            let answers = description["paths"][route.path][method]["responses"]
                 .as_object()
                 .unwrap();
             assert!(
                 answers.keys().any(|status| status.starts_with('2')),
-                "{method} {path} hides its answer's type"
+                "{route} hides its answer's type"
             );
         }
     }

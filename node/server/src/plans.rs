@@ -3,6 +3,7 @@
 use axum::Extension;
 use axum::Json;
 use axum::extract::State;
+use mesh30k_api::routes;
 use mesh30k_plans::PlanError;
 use mesh30k_plans_core::api::{
     ApproveRequest, CheckAnswer, PlanDetail, PlanRequest, PlanRow, StartAnswer, StartRequest,
@@ -20,34 +21,14 @@ type Answer<T> = Result<Json<T>, ApiError>;
 
 pub(super) fn routes() -> Routes {
     Routes::new()
-        .get(
-            "/v1/plans/catalog",
-            catalog,
-            "List the actions, agents and models that a plan can use",
-        )
-        .post("/v1/plans/check", check, "Check a plan without storing it")
-        .post("/v1/plans", submit, "Check, simulate and store a plan")
-        .get("/v1/plans", list, "List the stored plans, newest first")
-        .get(
-            "/v1/plans/{id}",
-            show,
-            "Get a plan with its steps, inputs and latest simulation",
-        )
-        .post(
-            "/v1/plans/{id}/approve",
-            approve,
-            "Approve a plan with a budget and an expiry",
-        )
-        .post(
-            "/v1/plans/{id}/revoke",
-            revoke,
-            "Revoke an approval, stop its schedule and runs, or delete a proposal",
-        )
-        .post(
-            "/v1/plans/{id}/run",
-            run,
-            "Start a run of an approved plan, or activate its schedule",
-        )
+        .route(routes::PLAN_CATALOG, catalog)
+        .route(routes::CHECK_PLAN, check)
+        .route(routes::STORE_PLAN, submit)
+        .route(routes::PLANS, list)
+        .route(routes::PLAN, show)
+        .route(routes::APPROVE_PLAN, approve)
+        .route(routes::REVOKE_PLAN, revoke)
+        .route(routes::RUN_PLAN, run)
 }
 
 async fn catalog(

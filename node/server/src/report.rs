@@ -6,17 +6,16 @@ use axum::Json;
 use axum::extract::State;
 use futures::future::join_all;
 use mesh30k_api::mesh::SlowRow;
-use mesh30k_api::nodes::NodeRow;
-use mesh30k_api::report::SliReport;
-use mesh30k_ledger::types::{AgentClass, AgentId, ClusterId, NodeId, SectorId};
+use mesh30k_api::nodes::{NodeParams, NodeRow};
+use mesh30k_api::report::{SliParams, SliReport, SlowParams};
+use mesh30k_api::routes;
+use mesh30k_ledger::types::{AgentClass, AgentId, NodeId, SectorId};
 use mesh30k_membership::control::Ping;
 use mesh30k_membership::mesh::MeshHandle;
 use mesh30k_membership_core::agent_state::AgentState;
-use mesh30k_membership_core::sli::{Granularity, Window};
+use mesh30k_membership_core::sli::Window;
 use mesh30k_p2p::{Control, PeerId};
 use mesh30k_runtime::roster::RosterNode;
-use schemars::JsonSchema;
-use serde::Deserialize;
 
 use super::extract::Params;
 use super::problem::ApiError;
@@ -31,47 +30,9 @@ const SLOW_ROWS: u16 = 10;
 
 pub(super) fn routes() -> Routes {
     Routes::new()
-        .get(
-            "/v1/report",
-            report,
-            "Get SLIs and their SLO targets, by hour or day",
-        )
-        .get(
-            "/v1/mesh/nodes",
-            nodes,
-            "List registered nodes and their software versions",
-        )
-        .get(
-            "/v1/mesh/slow",
-            slow,
-            "List the slowest agents (excluding people) and their bottlenecks",
-        )
-}
-
-#[derive(Deserialize, JsonSchema)]
-#[serde(deny_unknown_fields)]
-struct SliParams {
-    #[serde(default)]
-    by: Granularity,
-    /// Restricts the report to one sector.
-    sector: Option<SectorId>,
-}
-
-#[derive(Deserialize, JsonSchema)]
-#[serde(deny_unknown_fields)]
-struct NodeParams {
-    /// First node id of the page. An empty response marks the end of the list.
-    from: Option<NodeId>,
-}
-
-#[derive(Deserialize, JsonSchema)]
-#[serde(deny_unknown_fields)]
-struct SlowParams {
-    /// Restricts the list to one sector.
-    sector: Option<SectorId>,
-    cluster: Option<ClusterId>,
-    agent: Option<AgentId>,
-    limit: Option<u16>,
+        .route(routes::REPORT, report)
+        .route(routes::MESH_NODES, nodes)
+        .route(routes::SLOW_AGENTS, slow)
 }
 
 async fn report(

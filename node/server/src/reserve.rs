@@ -2,25 +2,12 @@
 
 use axum::Json;
 use axum::extract::State;
-use mesh30k_api::reserve::ReserveAnswer;
+use mesh30k_api::reserve::{ReserveAnswer, ReserveParams};
 use mesh30k_ledger::query::needed_reserve;
-use mesh30k_ledger::types::{AccountId, Hash, Uftns};
-use schemars::JsonSchema;
-use serde::Deserialize;
 
 use super::extract::Params;
 use super::problem::ApiError;
 use super::state::ApiState;
-
-/// Query parameters of [`reserve`].
-#[derive(Debug, Deserialize, JsonSchema)]
-#[serde(deny_unknown_fields)]
-pub(super) struct ReserveParams {
-    account: AccountId,
-    price_uftns: Uftns,
-    /// The listing that the escrow names, if any.
-    listing: Option<Hash>,
-}
 
 /// Returns the amount to reserve in addition to the price of each part.
 pub(super) async fn reserve(

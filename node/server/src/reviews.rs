@@ -3,6 +3,7 @@
 use axum::Json;
 use axum::extract::State;
 use mesh30k_api::reviews::{QUESTION_BYTES_MAX, ReviewAnswer, ReviewRow};
+use mesh30k_api::routes;
 use mesh30k_api::work::Accepted;
 use mesh30k_tasks_core::attached::{LeaseId, WorkError};
 
@@ -13,12 +14,8 @@ use super::state::ApiState;
 
 pub(super) fn routes() -> Routes {
     Routes::new()
-        .get(
-            "/v1/reviews",
-            list,
-            "List the questions that wait for this node's human agents",
-        )
-        .post("/v1/reviews/{id}", answer, "Answer or decline a question")
+        .route(routes::REVIEWS, list)
+        .route(routes::ANSWER_REVIEW, answer)
 }
 
 async fn list(State(state): State<ApiState>) -> Result<Json<Vec<ReviewRow>>, ApiError> {

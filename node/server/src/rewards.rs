@@ -2,13 +2,11 @@
 
 use axum::Json;
 use axum::extract::State;
-use mesh30k_api::rewards::{AwardRow, AwardsPage, RewardsAnswer};
+use mesh30k_api::rewards::{AwardCursor, AwardRow, AwardsPage, RewardsAnswer};
 use mesh30k_ledger::features::awards::Award;
 use mesh30k_ledger::query;
 use mesh30k_ledger::state::{StateError, StateRead};
 use mesh30k_ledger::types::{AccountId, Hash};
-use schemars::JsonSchema;
-use serde::Deserialize;
 
 use super::extract::{Params, Segment};
 use super::ledger::blocking;
@@ -17,13 +15,6 @@ use super::state::ApiState;
 
 /// Maximum number of rows per page.
 const ROWS_MAX: usize = 500;
-
-#[derive(Debug, Deserialize, JsonSchema)]
-#[serde(deny_unknown_fields)]
-pub(super) struct AwardCursor {
-    /// First award id of the page.
-    from: Option<Hash>,
-}
 
 /// Lists awards, sorted by id.
 pub(super) async fn awards(

@@ -1,4 +1,5 @@
-//! The route table. Both the router and the OpenAPI description are built from it.
+//! Pairs each row of [`mesh30k_api::routes`] with its handler. Both the router and the OpenAPI
+//! description are built from these pairs.
 
 use std::sync::Arc;
 
@@ -10,9 +11,10 @@ use axum::extract::Request;
 use axum::handler::Handler;
 use axum::http::StatusCode;
 use axum::response::{IntoResponse, Response};
-use axum::routing::{self, MethodRouter};
+use axum::routing;
 use axum::{Json, Router};
 use futures::future::BoxFuture;
+use mesh30k_api::routes::{Endpoint, Method, Route};
 use schemars::JsonSchema;
 use serde::Serialize;
 
@@ -27,16 +29,18 @@ pub(super) type Answers = Vec<(Option<openapi::StatusCode>, openapi::Response)>;
 /// schemas, and calls them when the description is first requested.
 pub(super) struct Routes {
     pub(super) router: Router<ApiState>,
-    pub(super) list: Vec<Route>,
-    /// The method and path of each route that the OpenAPI description leaves out.
-    pub(super) undescribed: Vec<(&'static str, String)>,
+    pub(super) described: Vec<Described>,
+    /// The routes that the OpenAPI description leaves out.
+    pub(super) undescribed: Vec<Route>,
 }
 
-/// OpenAPI metadata of one route (an HTTP method and a path).
-pub(super) struct Route {
-    pub(super) method: &'static str,
-    pub(super) path: &'static str,
-    pub(super) summary: &'static str,
+/// A route with the OpenAPI metadata of its handler.
+pub(super) struct Described {
+    pub(super) route: Route,
+    /// The names of the row's type and of the handler's signature, which a test compares. Trait
+    /// bounds for that would slow down the build.
+    #[cfg(test)]
+    type_names: [&'static str; 3],
     pub(super) takes: fn(&mut GenContext, &mut Operation),
     pub(super) answers: fn(&mut GenContext, &mut Operation) -> Answers,
 }
@@ -64,70 +68,65 @@ impl Handler<(), ApiState> for BoxedHandler {
     }
 }
 
-macro_rules! method {
-    ($name:ident, $undescribed:ident) => {
-        pub(super) fn $undescribed<H: Handler<T, ApiState>, T: 'static>(
-            mut self,
-            path: &str,
-            handler: H,
-        ) -> Self {
-            self.router = self
-                .router
-                .route(path, routing::$name(BoxedHandler::new(handler)));
-            self.undescribed.push((stringify!($name), path.to_owned()));
-            self
-        }
-
-        pub(super) fn $name<H, I, O, T>(
-            self,
-            path: &'static str,
-            handler: H,
-            summary: &'static str,
-        ) -> Self
-        where
-            H: Handler<T, ApiState> + OperationHandler<I, O>,
-            I: OperationInput,
-            O: OperationOutput,
-            T: 'static,
-        {
-            let takes = I::operation_input;
-            let answers = O::inferred_responses;
-            self.with(
-                Route {
-                    method: stringify!($name),
-                    path,
-                    summary,
-                    takes,
-                    answers,
-                },
-                routing::$name(BoxedHandler::new(handler)),
-            )
-        }
-    };
-}
-
 impl Routes {
     pub(super) fn new() -> Self {
         Self {
             router: Router::new(),
-            list: Vec::new(),
+            described: Vec::new(),
             undescribed: Vec::new(),
         }
     }
 
-    method!(get, undescribed_get);
-    method!(post, undescribed_post);
+    /// Serves `endpoint` with `handler`, and describes it.
+    pub(super) fn route<P, Q, B, A, H, I, O, T>(
+        mut self,
+        endpoint: Endpoint<P, Q, B, A>,
+        handler: H,
+    ) -> Self
+    where
+        H: Handler<T, ApiState> + OperationHandler<I, O>,
+        I: OperationInput,
+        O: OperationOutput,
+        T: 'static,
+    {
+        let route = endpoint.route();
+        self.described.push(Described {
+            route,
+            #[cfg(test)]
+            type_names: [
+                std::any::type_name::<(P, Q, B, A)>(),
+                std::any::type_name::<I>(),
+                std::any::type_name::<O>(),
+            ],
+            takes: I::operation_input,
+            answers: O::inferred_responses,
+        });
+        self.serve(route, BoxedHandler::new(handler))
+    }
+
+    /// Serves a route that the OpenAPI description leaves out.
+    pub(super) fn undescribed<T>(
+        mut self,
+        route: Route,
+        handler: impl Handler<T, ApiState>,
+    ) -> Self {
+        self.undescribed.push(route);
+        self.serve(route, BoxedHandler::new(handler))
+    }
 
     pub(super) fn merge(mut self, other: Self) -> Self {
         self.router = self.router.merge(other.router);
-        self.list.extend(other.list);
+        self.described.extend(other.described);
         self.undescribed.extend(other.undescribed);
         self
     }
 
-    fn with(mut self, route: Route, handler: MethodRouter<ApiState>) -> Self {
+    fn serve(mut self, route: Route, handler: BoxedHandler) -> Self {
+        let handler = match route.method {
+            Method::Get => routing::get(handler),
+            Method::Post => routing::post(handler),
+        };
         self.router = self.router.route(route.path, handler);
-        self.list.push(route);
         self
     }
 }
@@ -198,5 +197,68 @@ impl<T: JsonSchema> OperationOutput for Submitted<T> {
             AcceptedResponse::<T>::inferred_responses(context, operation),
         ]
         .concat()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::any::type_name;
+
+    use mesh30k_api::routes::{DASHBOARD, DASHBOARD_FILE, MCP, ROUTES, Raw, Text};
+
+    use crate::server::routes;
+
+    /// Returns the first type argument of the first of `wrappers` that the type `name` contains.
+    fn argument<'a>(name: &'a str, wrappers: &[&str]) -> Option<&'a str> {
+        let (_, rest) = wrappers
+            .iter()
+            .find_map(|wrapper| name.split_once(&format!("::{wrapper}<")))?;
+
+        let mut depth = 0;
+        for (index, letter) in rest.char_indices() {
+            match letter {
+                '>' | ',' if depth == 0 => return Some(&rest[..index]),
+                '<' => depth += 1,
+                '>' => depth -= 1,
+                _ => {}
+            }
+        }
+        None
+    }
+
+    #[test]
+    fn every_row_has_a_handler() {
+        let all = routes();
+        let mut served = all.undescribed;
+        served.extend(all.described.iter().map(|described| described.route));
+        // The dashboard and the MCP server have their own routers.
+        served.extend([DASHBOARD.route(), DASHBOARD_FILE.route(), MCP.route()]);
+
+        for route in ROUTES {
+            assert!(served.contains(route), "{route} has no handler");
+        }
+    }
+
+    #[test]
+    fn every_handler_has_the_types_of_its_row() {
+        for described in routes().described {
+            let [row, inputs, output] = described.type_names;
+            let no_json = if inputs.contains("::Upload") {
+                type_name::<Raw>()
+            } else {
+                "()"
+            };
+            let handler = format!(
+                "({}, {}, {}, {})",
+                argument(inputs, &["Segment", "Segments"]).unwrap_or("()"),
+                argument(inputs, &["Params"]).unwrap_or("()"),
+                argument(inputs, &["Body"]).unwrap_or(no_json),
+                argument(output, &["Json", "AcceptedResponse", "Submitted"])
+                    .unwrap_or(type_name::<Raw>()),
+            );
+
+            let row = row.replace(type_name::<Text>(), type_name::<String>());
+            assert_eq!(handler, row, "{}", described.route);
+        }
     }
 }

@@ -8,15 +8,16 @@ use axum::Extension;
 use axum::Json;
 use axum::extract::State;
 use axum::response::{IntoResponse, Response};
+use mesh30k_api::routes;
+use mesh30k_api::runs::{AuditParams, RunChangeParams, StepParams};
+use mesh30k_api::wait::Wait;
 use mesh30k_plans::Run;
 use mesh30k_plans_core::api::{AnswerRequest, AuditEntry, ResumeRequest, RunDetail, RunRow};
 use mesh30k_tasks::gate;
 use mesh30k_tasks_core::caller::Caller;
-use schemars::JsonSchema;
-use serde::Deserialize;
 use tokio::time::timeout;
 
-use super::extract::{Body, Params, Segment, Wait};
+use super::extract::{Body, Params, Segment};
 use super::problem::ApiError;
 use super::routes::{Answers, Routes};
 use super::state::ApiState;
@@ -24,71 +25,19 @@ use super::tasks::OutputResponse;
 
 type Answer<T> = Result<Json<T>, ApiError>;
 
-/// Query parameters of [`show`].
-#[derive(Debug, Deserialize, JsonSchema)]
-#[serde(deny_unknown_fields)]
-struct RunChangeParams {
-    /// Wait until the run's version is higher than this. Without it, the request does not wait.
-    after: Option<u64>,
-    /// Time to wait for a change, in milliseconds. Capped at one minute.
-    #[serde(default)]
-    wait_ms: u64,
-}
-
-/// Query parameters of [`log`].
-#[derive(Debug, Deserialize, JsonSchema)]
-#[serde(deny_unknown_fields)]
-struct AuditParams {
-    /// Return only the entries with a higher number.
-    #[serde(default)]
-    after: u64,
-}
-
-/// Query parameters of [`output`].
-#[derive(Debug, Deserialize, JsonSchema)]
-#[serde(deny_unknown_fields)]
-struct StepParams {
-    /// The name of a step that is not inside a block. The default is the last step.
-    step: Option<String>,
-}
-
 /// A step's result as a download.
 struct StepOutput(OutputResponse);
 
 pub(super) fn routes() -> Routes {
     Routes::new()
-        .get("/v1/runs", list, "List the runs of plans, newest first")
-        .get(
-            "/v1/runs/{id}",
-            show,
-            "Get a run's progress and questions, or wait for them to change",
-        )
-        .get(
-            "/v1/runs/{id}/log",
-            log,
-            "Get up to 1,000 entries of a run's audit log, oldest first",
-        )
-        .get(
-            "/v1/runs/{id}/output",
-            output,
-            "Download the result of a step",
-        )
-        .post(
-            "/v1/runs/{id}/pause",
-            pause,
-            "Stop a run from starting new calls",
-        )
-        .post(
-            "/v1/runs/{id}/resume",
-            resume,
-            "Continue a paused or failed run, optionally with a new budget",
-        )
-        .post(
-            "/v1/runs/{id}/cancel",
-            cancel,
-            "End a run and cancel its calls",
-        )
-        .post("/v1/runs/{id}/answer", answer, "Answer a run's question")
+        .route(routes::RUNS, list)
+        .route(routes::RUN, show)
+        .route(routes::RUN_LOG, log)
+        .route(routes::RUN_OUTPUT, output)
+        .route(routes::PAUSE_RUN, pause)
+        .route(routes::RESUME_RUN, resume)
+        .route(routes::CANCEL_RUN, cancel)
+        .route(routes::ANSWER_RUN, answer)
 }
 
 async fn list(State(state): State<ApiState>) -> Answer<Vec<RunRow>> {

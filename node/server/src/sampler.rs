@@ -5,13 +5,11 @@ use std::time::Duration;
 use axum::Json;
 use axum::extract::State;
 use mesh30k_api::tasks::TaskState;
-use mesh30k_api::trends::{TrendRange, Trends};
+use mesh30k_api::trends::{TrendParams, Trends};
 use mesh30k_ledger::query;
 use mesh30k_ledger::types::TimeMs;
 use mesh30k_membership_core::sli::Sli;
 use mesh30k_runtime::{clock, supervise};
-use schemars::JsonSchema;
-use serde::Deserialize;
 use tokio_util::sync::CancellationToken;
 
 use super::extract::Params;
@@ -24,13 +22,6 @@ const SAMPLE_EVERY: Duration = Duration::from_secs(20);
 /// The trends are saved after this many samples (ten minutes), and at shutdown.
 const SAMPLES_PER_SAVE: usize = 30;
 const JOULES_PER_KWH: f64 = 3.6e6;
-
-#[derive(Debug, Deserialize, JsonSchema)]
-#[serde(deny_unknown_fields)]
-pub(super) struct TrendParams {
-    #[serde(default)]
-    range: TrendRange,
-}
 
 pub(super) async fn trends(
     State(state): State<ApiState>,

@@ -2,6 +2,7 @@
 
 use axum::Json;
 use axum::extract::State;
+use mesh30k_api::routes;
 use mesh30k_api::scores::{ScoreRequest, ScoreRow};
 use mesh30k_ledger::types::TimeMs;
 use mesh30k_runtime::clock::wall_ms;
@@ -15,16 +16,8 @@ use super::state::ApiState;
 
 pub(super) fn routes() -> Routes {
     Routes::new()
-        .get(
-            "/v1/model-scores",
-            list,
-            "List the scores by which this node ranks models",
-        )
-        .post(
-            "/v1/model-scores",
-            record,
-            "Store a model's score on a set of questions, and compare it with its baseline",
-        )
+        .route(routes::MODEL_SCORES, list)
+        .route(routes::RECORD_MODEL_SCORE, record)
 }
 
 async fn list(State(state): State<ApiState>) -> Result<Json<Vec<ScoreRow>>, ApiError> {

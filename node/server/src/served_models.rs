@@ -5,6 +5,7 @@ use axum::Json;
 use axum::extract::State;
 use mesh30k_api::agents::LogRow;
 use mesh30k_api::models::{ServedModelRow, UnloadAnswer};
+use mesh30k_api::routes;
 use mesh30k_api::work::Accepted;
 use mesh30k_types::agent_name::AgentName;
 use mesh30k_types::failure::{Failure, FailureCode};
@@ -18,26 +19,10 @@ type Answer<T> = Result<Json<T>, ApiError>;
 
 pub(super) fn routes() -> Routes {
     Routes::new()
-        .post(
-            "/v1/served-models/reload",
-            reload,
-            "Apply the model settings in the node's data directory",
-        )
-        .post(
-            "/v1/served-models/{name}/fetch",
-            fetch,
-            "Fetch a served model's files, and wait for them",
-        )
-        .get(
-            "/v1/served-models/{name}/log",
-            log,
-            "Get the recent loads, crashes and output of a model's server",
-        )
-        .post(
-            "/v1/served-models/{name}/unload",
-            unload,
-            "Unload a model once its running requests have finished",
-        )
+        .route(routes::RELOAD_MODELS, reload)
+        .route(routes::FETCH_MODEL, fetch)
+        .route(routes::MODEL_LOG, log)
+        .route(routes::UNLOAD_MODEL, unload)
 }
 
 async fn reload(State(state): State<ApiState>) -> Answer<Vec<ServedModelRow>> {

@@ -9,6 +9,7 @@ use axum::extract::DefaultBodyLimit;
 use axum::http::{HeaderValue, Method, Uri, header};
 use axum::middleware;
 use axum::response::Response;
+use mesh30k_api::routes;
 use tokio_util::sync::CancellationToken;
 
 use super::auth::{Auth, authorize, authorize_tool};
@@ -98,214 +99,62 @@ pub(super) fn routes() -> Routes {
         .merge(super::via::routes())
         .merge(signer::routes())
         .merge(super::openai::routes())
-        .get(
-            "/v1/openapi.json",
-            super::openapi::serve,
-            "Get this OpenAPI description",
-        )
-        .get(
-            "/problems/{name}",
-            super::problem::explain,
-            "Explain a problem type",
-        )
-        .get("/healthz", status::health, "Check liveness")
-        .get("/readyz", status::ready, "Check readiness")
-        .get("/metrics", status::metrics, "Get Prometheus metrics")
-        .get("/v1/status", status::status, "Get the node's status")
-        .get(
-            "/v1/trends",
-            super::sampler::trends,
-            "Get the history of key metrics",
-        )
-        .get("/v1/live", live::live, "Stream live updates")
-        .get(
-            "/v1/live/state",
-            live::once,
-            "Get one snapshot of the live state",
-        )
-        .get(
-            "/v1/earnings",
-            live::earnings,
-            "Get this node's earnings for the last 24 hours",
-        )
-        .get(
-            "/v1/members",
-            super::members::list,
-            "List the members and open invitations of a private mesh",
-        )
-        .get(
-            "/v1/pool",
-            super::members::pool,
-            "Get each member's used and free resources, and the jobs by person",
-        )
-        .get(
-            "/v1/mesh/tree",
-            mesh::tree,
-            "List sectors and clusters with their coordinators and leads",
-        )
-        .get(
-            "/v1/mesh/layout",
-            mesh::layout,
-            "Get the placement of all agents",
-        )
-        .get(
-            "/v1/mesh/agents",
-            mesh::agents,
-            "List agents and their states",
-        )
-        .get(
-            "/v1/mesh/find",
-            mesh::find,
-            "Search for the best matching agents",
-        )
-        .get(
-            "/v1/mesh/search",
-            super::search::agents,
-            "Search the names and descriptions of attached agents",
-        )
-        .get(
-            "/v1/mesh/statistics",
-            mesh::statistics,
-            "Get agent counts, scores and latencies",
-        )
-        .get(
-            "/v1/mesh/history",
-            mesh::history,
-            "Get the impedance history of an agent or sector",
-        )
-        .get(
-            "/v1/harness/releases",
-            harness::releases,
-            "Test networks only: get the actual times at which agents acted in an event",
-        )
-        .get(
-            "/v1/harness/pauses",
-            harness::pauses,
-            "Test networks only: get the actual times at which agents were paused",
-        )
-        .get(
-            "/v1/harness/tasks",
-            harness::tasks,
-            "Test networks only: list long-running tasks",
-        )
-        .post(
-            "/v1/harness/tasks/{name}/panic",
-            harness::panic,
-            "Test networks only: inject a panic into a task",
-        )
+        .route(routes::OPENAPI, super::openapi::serve)
+        .route(routes::PROBLEM, super::problem::explain)
+        .route(routes::LIVENESS, status::health)
+        .route(routes::READINESS, status::ready)
+        .route(routes::METRICS, status::metrics)
+        .route(routes::STATUS, status::status)
+        .route(routes::TRENDS, super::sampler::trends)
+        .route(routes::LIVE, live::live)
+        .route(routes::LIVE_STATE, live::once)
+        .route(routes::EARNINGS, live::earnings)
+        .route(routes::MEMBERS, super::members::list)
+        .route(routes::POOL, super::members::pool)
+        .route(routes::MESH_TREE, mesh::tree)
+        .route(routes::MESH_LAYOUT, mesh::layout)
+        .route(routes::MESH_AGENTS, mesh::agents)
+        .route(routes::FIND_AGENTS, mesh::find)
+        .route(routes::SEARCH_AGENTS, super::search::agents)
+        .route(routes::MESH_STATISTICS, mesh::statistics)
+        .route(routes::MESH_HISTORY, mesh::history)
+        .route(routes::HARNESS_RELEASES, harness::releases)
+        .route(routes::HARNESS_PAUSES, harness::pauses)
+        .route(routes::HARNESS_TASKS, harness::tasks)
+        .route(routes::INJECT_PANIC, harness::panic)
 }
 
 fn ledger_routes() -> Routes {
     Routes::new()
-        .get("/v1/genesis", ledger::genesis, "Get the genesis")
-        .post(
-            "/v1/transactions",
-            ledger::submit,
-            "Submit a signed transaction",
-        )
-        .post(
-            "/v1/transactions/batch",
-            ledger::submit_batch,
-            "Submit a batch of independent transactions",
-        )
-        .post(
-            "/v1/transactions/simulate",
-            dry_run::simulate,
-            "Simulate an unsigned transaction (dry run)",
-        )
-        .get(
-            "/v1/transactions/{id}",
-            ledger::transaction,
-            "Get a transaction's status and result",
-        )
-        .get("/v1/accounts/{id}", ledger::account, "Get an account")
-        .get(
-            "/v1/accounts/{id}/history",
-            ledger::history,
-            "List an account's transactions",
-        )
-        .get(
-            "/v1/accounts/{id}/keys",
-            ledger::keys,
-            "Get an account's signing policy",
-        )
-        .get(
-            "/v1/accounts/{id}/rewards",
-            rewards::account_rewards,
-            "Get an account's dividends",
-        )
-        .get(
-            "/v1/receipts/{id}",
-            ledger::receipt,
-            "Get a transaction's finality proof",
-        )
-        .get(
-            "/v1/proofs/accounts/{id}",
-            proofs::account,
-            "Prove an account's state or absence",
-        )
-        .get(
-            "/v1/proofs/keys/{key}",
-            proofs::key,
-            "Prove the value of a state key, given in hexadecimal",
-        )
-        .get("/v1/blocks/{height}", ledger::block, "Get a final block")
-        .get(
-            "/v1/evidence",
-            ledger::evidence,
-            "List evidence against validators",
-        )
-        .get(
-            "/v1/stakes",
-            stakes::stakes,
-            "List accounts that have bonded stake",
-        )
-        .get(
-            "/v1/stakes/{owner}",
-            stakes::stake,
-            "Get an account's stake",
-        )
-        .get(
-            "/v1/carbon/report",
-            carbon::report,
-            "Get energy and carbon totals over a block range",
-        )
-        .get(
-            "/v1/carbon/intensity",
-            feeds::intensity,
-            "Get the effective carbon intensities",
-        )
-        .get("/v1/carbon/credits", carbon::credits, "List carbon credits")
-        .get(
-            "/v1/carbon/summary",
-            carbon::summary,
-            "Get a period's emissions and payments, and account balances",
-        )
-        .get(
-            "/v1/carbon/accounts/{account}",
-            carbon::account,
-            "Get an account's declarations and carbon credits",
-        )
-        .get(
-            "/v1/carbon/emergencies",
-            feeds::emergencies,
-            "List emergencies and their signals",
-        )
+        .route(routes::GENESIS, ledger::genesis)
+        .route(routes::SUBMIT_TRANSACTION, ledger::submit)
+        .route(routes::SUBMIT_TRANSACTIONS, ledger::submit_batch)
+        .route(routes::SIMULATE_TRANSACTION, dry_run::simulate)
+        .route(routes::TRANSACTION, ledger::transaction)
+        .route(routes::ACCOUNT, ledger::account)
+        .route(routes::ACCOUNT_HISTORY, ledger::history)
+        .route(routes::ACCOUNT_KEYS, ledger::keys)
+        .route(routes::ACCOUNT_REWARDS, rewards::account_rewards)
+        .route(routes::RECEIPT, ledger::receipt)
+        .route(routes::ACCOUNT_PROOF, proofs::account)
+        .route(routes::KEY_PROOF, proofs::key)
+        .route(routes::BLOCK, ledger::block)
+        .route(routes::EVIDENCE, ledger::evidence)
+        .route(routes::STAKES, stakes::stakes)
+        .route(routes::STAKE, stakes::stake)
+        .route(routes::CARBON_REPORT, carbon::report)
+        .route(routes::CARBON_INTENSITY, feeds::intensity)
+        .route(routes::CARBON_CREDITS, carbon::credits)
+        .route(routes::CARBON_SUMMARY, carbon::summary)
+        .route(routes::CARBON_ACCOUNT, carbon::account)
+        .route(routes::EMERGENCIES, feeds::emergencies)
 }
 
 fn market_routes() -> Routes {
     market::routes()
-        .get("/v1/escrows/{id}", stakes::escrow, "Get an escrow")
-        .get(
-            "/v1/awards",
-            rewards::awards,
-            "List awards for contributions",
-        )
-        .get(
-            "/v1/reserve",
-            reserve::reserve,
-            "Get the amount to reserve in addition to a part's price",
-        )
+        .route(routes::ESCROW, stakes::escrow)
+        .route(routes::AWARDS, rewards::awards)
+        .route(routes::RESERVE, reserve::reserve)
 }
 
 /// Returns the routes for managing attached agents, calling them and answering the calls.
@@ -323,28 +172,12 @@ fn attached_routes() -> Routes {
 
 fn event_routes() -> Routes {
     Routes::new()
-        .post(
-            "/v1/events/plan",
-            events::plan,
-            "Plan an event and get its earliest feasible T",
-        )
-        .get(
-            "/v1/events",
-            events::list,
-            "List events started on this node, newest first",
-        )
-        .post("/v1/events", events::start, "Start a signed event")
-        .get("/v1/events/{id}", events::report, "Get an event's report")
-        .get(
-            "/v1/events/{id}/agents",
-            events::agents,
-            "List what each agent did in an event",
-        )
-        .post(
-            "/v1/events/{id}/cancel",
-            events::cancel,
-            "Cancel an event before T",
-        )
+        .route(routes::PLAN_EVENT, events::plan)
+        .route(routes::EVENTS, events::list)
+        .route(routes::START_EVENT, events::start)
+        .route(routes::EVENT, events::report)
+        .route(routes::EVENT_AGENTS, events::agents)
+        .route(routes::CANCEL_EVENT, events::cancel)
 }
 
 /// Serves the dashboard's files and custom `routes`, with the request guard and connection limits
@@ -414,11 +247,12 @@ async fn no_such_method(method: Method, uri: Uri) -> ApiError {
 
 #[cfg(test)]
 mod tests {
-    use super::super::extract::{Body, Params, Segment, Wait};
+    use super::super::extract::{Body, Params, Segment};
     use super::*;
     use axum::routing::{get, post};
     use mesh30k_api::problem::Problem;
     use mesh30k_api::transactions::HexBody;
+    use mesh30k_api::wait::Wait;
     use mesh30k_ledger::types::Hash;
     use std::io::{Read as _, Write as _};
     use std::net::{SocketAddr, TcpStream};

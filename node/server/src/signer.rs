@@ -4,6 +4,7 @@
 use axum::Json;
 use axum::extract::State;
 use axum::http::HeaderMap;
+use mesh30k_api::routes;
 use mesh30k_api::signer::{CommandRequest, Outcome, SignerAnswer, SignerKey};
 use mesh30k_client::ApiClient;
 use mesh30k_client::signer::{Signer, SignerError, Step};
@@ -30,11 +31,11 @@ static COMMANDS: Semaphore = Semaphore::const_new(COMMANDS_MAX);
 
 pub(super) fn routes() -> Routes {
     Routes::new()
-        .undescribed_get("/signer", keys)
-        .undescribed_post("/signer/preview", |state, headers, body| {
+        .undescribed(routes::SIGNER.route(), keys)
+        .undescribed(routes::PREVIEW_COMMAND.route(), |state, headers, body| {
             handle(state, headers, body, Step::Preview)
         })
-        .undescribed_post("/signer/execute", |state, headers, body| {
+        .undescribed(routes::EXECUTE_COMMAND.route(), |state, headers, body| {
             handle(state, headers, body, Step::Execute)
         })
 }

@@ -1,18 +1,14 @@
 //! Routes for locked funds: stakes and escrows.
 
-use std::str::FromStr;
-
 use axum::Json;
 use axum::extract::State;
 use mesh30k_api::escrows::EscrowAnswer;
-use mesh30k_api::stakes::{StakeAnswer, StakeRow};
+use mesh30k_api::stakes::{AccountPage, Owner, StakeAnswer, StakeRow};
 use mesh30k_ledger::parameters::Parameter;
 use mesh30k_ledger::query;
 use mesh30k_ledger::rejection::{HOW_TO_GET_FUNDS, Rejection};
 use mesh30k_ledger::state::{StateError, StateRead};
-use mesh30k_ledger::types::{AccountId, EscrowId, NodeId};
-use schemars::JsonSchema;
-use serde::Deserialize;
+use mesh30k_ledger::types::{AccountId, EscrowId};
 
 use super::extract::{Params, Segment};
 use super::ledger::blocking;
@@ -21,42 +17,6 @@ use super::state::ApiState;
 
 /// Maximum number of rows per response.
 const ROWS_MAX: usize = 500;
-
-/// An account id, or a node's account given as `node:2`.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, JsonSchema)]
-#[schemars(with = "String", extend("pattern" = "^(ftns1[a-z0-9]+|node:[0-9]+)$"))]
-pub(super) enum Owner {
-    Account(AccountId),
-    Node(NodeId),
-}
-
-#[derive(Debug, thiserror::Error)]
-#[error("expected an account (ftns1...) or node:N: {0}")]
-pub(super) enum InvalidOwner {
-    Account(<AccountId as FromStr>::Err),
-    Node(<NodeId as FromStr>::Err),
-}
-
-impl FromStr for Owner {
-    type Err = InvalidOwner;
-
-    fn from_str(text: &str) -> Result<Self, Self::Err> {
-        match text.strip_prefix("node:") {
-            Some(number) => number.parse().map(Self::Node).map_err(InvalidOwner::Node),
-            None => text
-                .parse()
-                .map(Self::Account)
-                .map_err(InvalidOwner::Account),
-        }
-    }
-}
-
-#[derive(Debug, Deserialize, JsonSchema)]
-#[serde(deny_unknown_fields)]
-pub(super) struct AccountPage {
-    /// First account id of the page.
-    from: Option<AccountId>,
-}
 
 /// Lists the accounts that have ever bonded stake, sorted by account id.
 pub(super) async fn stakes(
@@ -147,28 +107,4 @@ pub(super) async fn escrow(
     found
         .map(Json)
         .ok_or_else(|| ApiError::not_found(Rejection::UnknownEscrow(id).to_string()))
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn owner_parses_as_account_or_node() {
-        let account = AccountId([7; 20]);
-        assert_eq!(
-            account.to_string().parse().ok(),
-            Some(Owner::Account(account))
-        );
-        assert_eq!("node:2".parse().ok(), Some(Owner::Node(NodeId(2))));
-        for bad in ["", "2", "node:", "node:x", "alice"] {
-            assert!(
-                bad.parse::<Owner>()
-                    .unwrap_err()
-                    .to_string()
-                    .contains("node:N"),
-                "{bad}"
-            );
-        }
-    }
 }

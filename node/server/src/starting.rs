@@ -9,6 +9,7 @@ use axum::http::{HeaderValue, StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use axum::routing::get;
 use mesh30k_api::problem::StartingAnswer;
+use mesh30k_api::routes;
 use mesh30k_runtime::clock;
 use mesh30k_runtime::supervise;
 use parking_lot::Mutex;
@@ -43,8 +44,8 @@ impl Starting {
             over: over.clone(),
         }));
         let routes = dashboard::files()
-            .route("/healthz", get(status::health))
-            .route("/problems/{name}", get(explain))
+            .route(routes::LIVENESS.path(), get(status::health))
+            .route(routes::PROBLEM.path(), get(explain))
             .fallback(answer);
         let app = guarded(routes.with_state(starting.clone()), hosts);
         supervise::spawn(

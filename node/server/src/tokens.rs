@@ -3,6 +3,7 @@
 use axum::Json;
 use axum::extract::State;
 use axum::http::HeaderMap;
+use mesh30k_api::routes;
 use mesh30k_api::tokens::{
     LoginAnswer, OwnerAnswer, RevokeAnswer, TokenAnswer, TokenRequest, TokenRow,
 };
@@ -22,21 +23,13 @@ type Answer<T> = Result<Json<T>, ApiError>;
 
 pub(super) fn routes() -> Routes {
     Routes::new()
-        .get("/v1/owner", owner, "Get the location of the owner token")
-        .get("/v1/tokens", list, "List spending tokens")
-        .post("/v1/tokens", create, "Create a spending token")
-        .post("/v1/tokens/{name}/revoke", revoke, "Revoke a token")
-        .post(
-            "/v1/logins",
-            log_in,
-            "Create a login token for the dashboard",
-        )
-        .post("/v1/logins/revoke", log_out_all, "Revoke all login tokens")
-        .post(
-            "/v1/logout",
-            log_out,
-            "Revoke the login token that this request carries",
-        )
+        .route(routes::OWNER, owner)
+        .route(routes::TOKENS, list)
+        .route(routes::CREATE_TOKEN, create)
+        .route(routes::REVOKE_TOKEN, revoke)
+        .route(routes::LOG_IN, log_in)
+        .route(routes::REVOKE_LOGINS, log_out_all)
+        .route(routes::LOG_OUT, log_out)
 }
 
 async fn owner(State(state): State<ApiState>) -> Answer<OwnerAnswer> {

@@ -3,6 +3,7 @@
 use axum::Json;
 use axum::extract::State;
 use futures::future::join_all;
+use mesh30k_api::routes;
 use mesh30k_api::tuning::{
     CanaryReportRow, CanaryRow, CanarySectorRow, DayRow, Draft, RegressionRow, Suggestions,
     WatchedMetric,
@@ -25,21 +26,9 @@ const PROPOSALS_SEARCHED: usize = 200;
 
 pub(super) fn routes() -> Routes {
     Routes::new()
-        .get(
-            "/v1/canaries",
-            canaries,
-            "List the running canaries and their reports",
-        )
-        .get(
-            "/v1/canaries/{id}",
-            canary,
-            "Get a proposal's canary, running or decided",
-        )
-        .get(
-            "/v1/suggestions",
-            suggestions,
-            "Get the metrics that have worsened, and a draft proposal",
-        )
+        .route(routes::CANARIES, canaries)
+        .route(routes::CANARY, canary)
+        .route(routes::SUGGESTIONS, suggestions)
 }
 
 async fn canaries(State(state): State<ApiState>) -> Result<Json<Vec<CanaryRow>>, ApiError> {

@@ -8,7 +8,9 @@ use axum::Json;
 use axum::extract::State;
 use axum::http::HeaderMap;
 use mesh30k_api::event_log::ChangeKind;
+use mesh30k_api::routes;
 use mesh30k_api::start_barrier::{StartReport, StartWindow};
+use mesh30k_api::wait::Wait;
 use mesh30k_api::work::{
     Accepted, ChunkRequest, DoneRequest, FailRequest, HeartbeatRequest, LeasedCall, ModelReport,
     STATE_BYTES_MAX, STDERR_BYTES_MAX, StateRequest, SuperviseAnswer, SuperviseRequest,
@@ -20,66 +22,26 @@ use mesh30k_tasks::attached::{Chunk, one_line};
 use mesh30k_tasks_core::attached::{LeaseId, OUTPUT_BYTES_MAX, WorkError, payload};
 
 use super::bearer::{AgentAuth, token};
-use super::extract::{Body, Params, Segment, UnusedBody, Wait};
+use super::extract::{Body, Params, Segment, UnusedBody};
 use super::problem::ApiError;
 use super::routes::Routes;
 use super::state::ApiState;
 
 pub(super) fn routes() -> Routes {
     Routes::new()
-        .post("/v1/work/next", next, "Wait for an agent's next call")
-        .post(
-            "/v1/work/{lease}/heartbeat",
-            beat,
-            "Renew a call's lease (heartbeat)",
-        )
-        .post(
-            "/v1/work/{lease}/ready",
-            ready,
-            "Report a call as ready at its start barrier, and wait for its start time",
-        )
-        .post(
-            "/v1/work/{lease}/started",
-            started,
-            "Report when a call passed its start barrier",
-        )
-        .post(
-            "/v1/work/{lease}/chunk",
-            chunk,
-            "Submit the next part of a result",
-        )
-        .post("/v1/work/{lease}/done", done, "Submit a result")
-        .post("/v1/work/{lease}/fail", fail, "Report a call as failed")
-        .post(
-            "/v1/work/{lease}/state",
-            save_state,
-            "Save the agent's state for later calls",
-        )
-        .post(
-            "/v1/work/events/next",
-            events::next,
-            "Wait for the next notices to a token's subscribers",
-        )
-        .post(
-            "/v1/work/events/report",
-            events::report,
-            "Report what subscribers did in an event",
-        )
-        .post(
-            "/v1/work/supervise",
-            supervise,
-            "Check whether a long-running program must be restarted",
-        )
-        .post(
-            "/v1/work/model",
-            report_model,
-            "Report the state and the abilities of the agent's model",
-        )
-        .post(
-            "/v1/work/detach",
-            detach,
-            "Detach the agent that owns the token",
-        )
+        .route(routes::NEXT_CALL, next)
+        .route(routes::WORK_HEARTBEAT, beat)
+        .route(routes::WORK_READY, ready)
+        .route(routes::WORK_STARTED, started)
+        .route(routes::WORK_CHUNK, chunk)
+        .route(routes::WORK_DONE, done)
+        .route(routes::WORK_FAIL, fail)
+        .route(routes::WORK_STATE, save_state)
+        .route(routes::NEXT_NOTICES, events::next)
+        .route(routes::REPORT_EVENTS, events::report)
+        .route(routes::SUPERVISE, supervise)
+        .route(routes::REPORT_MODEL, report_model)
+        .route(routes::WORK_DETACH, detach)
 }
 
 /// Long-polls for the next call. The request body is unused but must be read. Otherwise the server

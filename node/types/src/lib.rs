@@ -36,6 +36,7 @@ pub mod blob;
 pub mod checkpoint;
 pub mod command;
 pub mod connectivity;
+pub mod evidence;
 pub mod failure;
 pub mod host_dir;
 pub mod job;

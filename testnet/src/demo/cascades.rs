@@ -4,8 +4,9 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use anyhow::{Context as _, Result};
-use mesh30k_api::harness::ReleaseRow;
-use mesh30k_api::mesh::AgentRow;
+use mesh30k_api::harness::{ReleaseParams, ReleaseRow};
+use mesh30k_api::mesh::AgentParams;
+use mesh30k_api::routes;
 use mesh30k_arrival_core::event::{EventId, MissCause, Strategy};
 use mesh30k_client::events::{self, EventRequest};
 use mesh30k_ledger::types::AgentClass;
@@ -194,8 +195,15 @@ fn agents_by_class(stage: &DemoContext<'_>) -> Result<BTreeMap<AgentClass, u64>>
         .into_iter()
         .filter(|class| *class != AgentClass::F)
     {
-        let path = format!("/v1/mesh/agents?class={class}&limit={AGENTS_MAX}");
-        let rows: Vec<AgentRow> = stage.operator.client().get(&path)?;
+        let query = AgentParams {
+            class: Some(class),
+            limit: Some(AGENTS_MAX),
+            ..AgentParams::default()
+        };
+        let rows = stage
+            .operator
+            .client()
+            .call(routes::MESH_AGENTS.query(&query))?;
         counts.insert(class, rows.len() as u64);
     }
     Ok(counts)
@@ -234,14 +242,10 @@ fn one(
 
 /// Fetches the true release times from every node, waiting briefly for late releases.
 pub fn truth(stage: &DemoContext<'_>, event: EventId, enrolled: u64) -> Result<Vec<ReleaseRow>> {
-    let path = format!("/v1/harness/releases?event={event}");
+    let releases = routes::HARNESS_RELEASES.query(&ReleaseParams { event });
     let mut rows: Vec<ReleaseRow> = Vec::new();
     for _ in 0..GRACE_POLLS {
-        rows = stage
-            .ask_all::<Vec<ReleaseRow>>(&path)?
-            .into_iter()
-            .flatten()
-            .collect();
+        rows = stage.ask_all(&releases)?.into_iter().flatten().collect();
         if rows.len() as u64 >= enrolled {
             break;
         }

@@ -1,6 +1,7 @@
 //! Demo step 7: shows each node's ledger height and memory use.
 
 use anyhow::Result;
+use mesh30k_api::routes;
 use mesh30k_api::status::Status;
 use mesh30k_terminal::grouped;
 
@@ -27,7 +28,7 @@ impl Closing {
 
 /// Fetches and prints the status of every node.
 pub fn run(stage: &DemoContext<'_>, fleet: &Fleet) -> Result<Closing> {
-    let statuses: Vec<Status> = stage.ask_all("/v1/status")?;
+    let statuses: Vec<Status> = stage.ask_all(&routes::STATUS)?;
     let peaks = fleet.peak_rss_kib();
     let halted = statuses.iter().zip(&stage.layout.nodes);
     let closing = Closing {

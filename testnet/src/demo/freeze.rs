@@ -3,7 +3,8 @@
 use std::time::Duration;
 
 use anyhow::Result;
-use mesh30k_api::harness::PauseRow;
+use mesh30k_api::harness::{PauseParams, PauseRow};
+use mesh30k_api::routes;
 use mesh30k_api::status::Status;
 use mesh30k_client::wallet::Wallet;
 use mesh30k_ledger::operation::{Freeze, Operation, Thaw};
@@ -60,7 +61,7 @@ impl FreezeDrill {
 /// Freezes the whole mesh, waits until all agents have paused, and thaws it.
 pub fn run(stage: &DemoContext<'_>) -> Result<FreezeDrill> {
     // A resumed testnet also has the ids of programs that were attached earlier.
-    let statuses: Vec<Status> = stage.ask_all("/v1/status")?;
+    let statuses: Vec<Status> = stage.ask_all(&routes::STATUS)?;
     let agents: u64 = statuses
         .iter()
         .map(|status| status.hosted_agents as u64)
@@ -127,7 +128,9 @@ fn send(operator: &Wallet, order: Operation) -> Result<(i64, TxId)> {
 /// record.
 fn pauses(stage: &DemoContext<'_>, order: TxId) -> Result<Vec<PauseRow>> {
     let answers: Vec<Vec<PauseRow>> =
-        stage.ask_all(&format!("/v1/harness/pauses?freeze={order}"))?;
+        stage.ask_all(&routes::HARNESS_PAUSES.query(&PauseParams {
+            freeze: Some(order),
+        }))?;
     Ok(answers.into_iter().flatten().collect())
 }
 

@@ -7,7 +7,8 @@
 
 use anyhow::{Context as _, Result};
 use mesh30k_api::harness::{Fault, Injection};
-use mesh30k_api::mesh::AgentRow;
+use mesh30k_api::mesh::AgentParams;
+use mesh30k_api::routes;
 use mesh30k_api::status::Status;
 use mesh30k_api::tasks::TaskStatus;
 use mesh30k_client::ApiClient;
@@ -59,19 +60,21 @@ pub(super) fn catch(stage: &DemoContext<'_>, requester: &Requester<'_>) -> Resul
     let Some((host, host_api)) = choose(stage, &node.tasks()?)? else {
         return Ok(None);
     };
-    let agents: Vec<AgentRow> = host_api.get(&format!("/v1/mesh/agents?node={host}&limit=1"))?;
+    let query = AgentParams {
+        node: Some(host),
+        limit: Some(1),
+        ..AgentParams::default()
+    };
+    let agents = host_api.call(routes::MESH_AGENTS.query(&query))?;
     let agent = agents
         .first()
         .with_context(|| format!("node {host} has no agents"))?
         .agent;
     let inject = |fault: Option<Fault>| {
-        host_api.post::<_, ()>(
-            "/v1/harness/conflicts",
-            &Injection::Fault {
-                agents: vec![agent],
-                fault,
-            },
-        )
+        host_api.call(routes::INJECT_CONFLICT.with(&Injection::Fault {
+            agents: vec![agent],
+            fault,
+        }))
     };
     let balance = || {
         node.account(&stage.bob.account())
@@ -106,7 +109,7 @@ fn choose<'a>(
     stage: &'a DemoContext<'_>,
     earlier: &[TaskStatus],
 ) -> Result<Option<(NodeId, &'a ApiClient)>> {
-    let statuses: Vec<Status> = stage.ask_all("/v1/status")?;
+    let statuses: Vec<Status> = stage.ask_all(&routes::STATUS)?;
     let hosts = statuses
         .iter()
         .zip(&stage.clients)

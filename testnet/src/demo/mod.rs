@@ -32,6 +32,7 @@ pub mod vote;
 use std::thread;
 
 use anyhow::Result;
+use mesh30k_api::routes::Endpoint;
 use mesh30k_client::wallet::Wallet;
 use mesh30k_client::{ApiClient, ClientError};
 use mesh30k_terminal::Console;
@@ -92,12 +93,15 @@ impl<'a> DemoContext<'a> {
     }
 
     /// Sends a GET request to all nodes in parallel and returns the responses in node order.
-    pub fn ask_all<T: DeserializeOwned + Send>(&self, path: &str) -> Result<Vec<T>, ClientError> {
+    pub fn ask_all<T: DeserializeOwned + Send>(
+        &self,
+        endpoint: &Endpoint<(), (), (), T>,
+    ) -> Result<Vec<T>, ClientError> {
         thread::scope(|scope| {
             let asked: Vec<_> = self
                 .clients
                 .iter()
-                .map(|client| (client, scope.spawn(move || client.get::<T>(path))))
+                .map(|client| (client, scope.spawn(move || client.call(endpoint.clone()))))
                 .collect();
             let joined = asked.into_iter().map(|(client, thread)| {
                 thread.join().unwrap_or_else(|_| {

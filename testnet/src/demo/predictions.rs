@@ -2,14 +2,15 @@
 //! times and work durations, because the demo's work durations are random.
 
 use anyhow::Result;
-use mesh30k_api::events::{EventReport, PredictionCounts};
+use mesh30k_api::events::PredictionCounts;
+use mesh30k_api::routes;
 use mesh30k_terminal::percent;
 
 use super::DemoContext;
 
 /// Prints the prediction accuracy over all of the operator's events.
 pub(super) fn show(stage: &DemoContext<'_>) -> Result<()> {
-    let reports: Vec<EventReport> = stage.operator.client().get("/v1/events")?;
+    let reports = stage.operator.client().call(routes::EVENTS)?;
     let sum = |count: fn(&PredictionCounts) -> u64| {
         reports
             .iter()

@@ -10,8 +10,8 @@ use std::time::Duration;
 use std::{fs, thread};
 
 use anyhow::{Context as _, Result, bail};
-use mesh30k_api::agents::AttachedRow;
 use mesh30k_api::events::{EventAgentRow, ON_TIME_US, Recipient};
+use mesh30k_api::routes;
 use mesh30k_arrival_core::event::{Stage, Strategy};
 use mesh30k_client::ApiClient;
 use mesh30k_client::events::{self, EventRequest, IfTooSoon, When};
@@ -277,7 +277,7 @@ fn compare(
     } in subscribers
     {
         let name = runner.name().to_owned();
-        let attached: AttachedRow = host.get(&format!("/v1/agents/{name}"))?;
+        let attached = host.call(routes::AGENT.at(&name.parse()?))?;
         let reported = rows.iter().find(|row| row.agent == attached.agent).cloned();
         let reported = reported.with_context(|| format!("the event's report leaves out {name}"))?;
         let log = fs::read_to_string(action_log)

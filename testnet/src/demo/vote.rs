@@ -7,7 +7,8 @@ use std::time::Duration;
 
 use anyhow::{Context as _, Result};
 use mesh30k_api::proposals::ProposalRow;
-use mesh30k_api::reserve::ReserveAnswer;
+use mesh30k_api::reserve::ReserveParams;
+use mesh30k_api::routes;
 use mesh30k_ledger::features::governance::{Choice, ParameterChange, ProposalKind, ProposalStatus};
 use mesh30k_ledger::operation::{Operation, Propose, Vote};
 use mesh30k_ledger::parameters::Parameter;
@@ -209,15 +210,16 @@ fn executed(stage: &DemoContext<'_>, proposal: ProposalId) -> Result<ProposalRow
 /// Returns the current premium on [`QUOTED_PRICE`] for a requester who is not on the access list.
 fn premium(stage: &DemoContext<'_>) -> Result<Uftns> {
     let account = stage.operator.account();
-    let path = format!(
-        "/v1/reserve?account={account}&price_uftns={}",
-        QUOTED_PRICE.0
-    );
+    let query = ReserveParams {
+        account,
+        price_uftns: QUOTED_PRICE,
+        listing: None,
+    };
     // Query Alice's node, because it is known to have executed the proposal.
     Ok(stage
         .alice
         .client()
-        .get::<ReserveAnswer>(&path)?
+        .call(routes::RESERVE.query(&query))?
         .premium_uftns)
 }
 

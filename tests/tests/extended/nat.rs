@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use mesh30k_api::events::Recipient;
 use mesh30k_api::mesh::MeshLayout;
+use mesh30k_api::routes;
 use mesh30k_api::status::{NatKind, Reachability, Status};
 use mesh30k_arrival_core::event::{EventKind, Strategy};
 use mesh30k_client::ApiClient;
@@ -241,7 +242,7 @@ fn nodes_behind_nat_join_work_and_reconnect() {
         });
         assert_eq!(status.replay, "", "nothing is imitated");
         let id = status.node;
-        let tree = home.api().mesh_tree().unwrap();
+        let tree = home.api().call(routes::MESH_TREE).unwrap();
         let sector = &tree.sectors[0];
         let leads = sector
             .clusters

@@ -4,6 +4,7 @@
 use std::fs;
 
 use mesh30k_api::market::{ListingRow, ListingsQuery};
+use mesh30k_api::routes;
 use mesh30k_ledger::features::market::{Content, Impact, Item, ListingTerms};
 use mesh30k_ledger::operation::{Buy, Operation, Publish};
 use mesh30k_ledger::types::{Hash, Uftns};
@@ -49,7 +50,7 @@ fn listing(mesh: &TestMesh, kind: &str) -> ListingRow {
         ..ListingsQuery::default()
     };
     mesh.api(1)
-        .listings(&query)
+        .call(routes::LISTINGS.query(&query))
         .unwrap()
         .rows
         .into_iter()
@@ -151,7 +152,7 @@ fn hosts_compete_on_price(mesh: &TestMesh, said: &str) {
 
 fn search_filters_ranks_and_pages(mesh: &TestMesh, shell: &Shell) {
     let kinds = |query: ListingsQuery| -> (Vec<&str>, usize) {
-        let page = mesh.api(1).listings(&query).unwrap();
+        let page = mesh.api(1).call(routes::LISTINGS.query(&query)).unwrap();
         (
             page.rows.iter().map(|row| row.record.item.kind()).collect(),
             page.matches,

@@ -231,6 +231,36 @@ const MECHANISMS: &[Mechanism] = &[
         ],
     },
     Mechanism {
+        name: "mesh30k_api::routes",
+        home: "node/api/src/routes/",
+        signs: &[
+            ("\"/v1/", r#"client.get("/v1/status")"#),
+            ("}/v1/", r#"format!("{base}/v1/status")"#),
+        ],
+        exemptions: &[
+            (
+                "cli/src/cmd/dashboard/server.rs",
+                "relays every path of the API",
+            ),
+            (
+                "node/models/src/upstream/",
+                "calls the API of a model server",
+            ),
+            (
+                "node/runtime/src/access.rs",
+                "limits classes of routes by their prefixes",
+            ),
+            (
+                "node/server/src/",
+                "limits classes of routes, and names routes in errors",
+            ),
+            (
+                "node/tasks/core/src/attached/endpoint.rs",
+                "describes the API of a model server",
+            ),
+        ],
+    },
+    Mechanism {
         name: "the server's Routes, whose permissions are tested",
         home: "node/server/src/routes.rs",
         signs: &[
@@ -248,10 +278,6 @@ const MECHANISMS: &[Mechanism] = &[
             (
                 "node/server/mcp/src/lib.rs",
                 "serves /mcp, which calls the other routes",
-            ),
-            (
-                "node/server/src/starting.rs",
-                "reports only the progress of the start",
             ),
             (
                 "testnet/bench/src/ledger/replica/member.rs",

@@ -5,7 +5,8 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Result, bail};
 use clap::{ArgGroup, Args};
-use mesh30k_api::agents::{AttachAnswer, AttachedRow, Declaration};
+use mesh30k_api::agents::Declaration;
+use mesh30k_api::routes;
 use mesh30k_ledger::types::Skill;
 use mesh30k_ledger::types::Uftns;
 use mesh30k_membership_core::agent_state::EnergySource;
@@ -264,8 +265,8 @@ fn attach_manual(session: &Session, name: AgentName, definition: &Definition) ->
         timeout_ms: None,
         ..declared
     };
-    let attached: AttachAnswer = owner.post("/v1/agents", &declared)?;
-    let row: AttachedRow = owner.get(&format!("/v1/agents/{name}"))?;
+    let attached = owner.call(routes::ATTACH_AGENT.with(&declared))?;
+    let row = owner.call(routes::AGENT.at(&name))?;
     trial::wait_listed(&owner, &row)?;
     let exports = format!(
         "export MESH30K_API={} TOKEN={}",

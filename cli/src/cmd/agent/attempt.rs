@@ -7,6 +7,7 @@ use std::sync::{Arc, OnceLock};
 use std::thread;
 use std::time::Duration;
 
+use mesh30k_api::routes;
 use mesh30k_api::start_barrier::StartWindow;
 use mesh30k_api::work::{Accepted, ChunkRequest, DoneRequest, FailRequest};
 use mesh30k_client::{ApiClient, ClientError};
@@ -207,7 +208,7 @@ impl Call for Attempt {
             return Ok(());
         };
         let chunk = ChunkRequest::new(head, bytes.to_vec());
-        match client.post_within(&format!("/v1/work/{lease}/chunk"), &chunk, CHUNK_TIMEOUT) {
+        match client.call_within(routes::WORK_CHUNK.at(lease).with(&chunk), CHUNK_TIMEOUT) {
             Ok(Accepted {}) => Ok(()),
             Err(ClientError::Refused(problem)) => Err(FailRequest::permanent(problem.detail)),
             Err(_) => Err(FailRequest::permanent(

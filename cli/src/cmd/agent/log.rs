@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use anyhow::Result;
 use mesh30k_api::agents::LogRow;
+use mesh30k_api::routes::Endpoint;
 use mesh30k_client::{ApiClient, ClientError};
 
 use crate::output::complete;
@@ -15,8 +16,12 @@ const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
 /// Prints the log at the route `path`. With `--follow` and `--json`, it prints one object per line
 /// instead of one array.
-pub(in crate::cmd) fn print_log(owner: &ApiClient, path: &str, follows: bool) -> Result<Output> {
-    let fetch = || owner.get::<Vec<LogRow>>(path);
+pub(in crate::cmd) fn print_log(
+    owner: &ApiClient,
+    log: Endpoint<(), (), (), Vec<LogRow>>,
+    follows: bool,
+) -> Result<Output> {
+    let fetch = || owner.call(log.clone());
     let mut shown = Vec::new();
     let mut rows = fetch()?;
     if !follows {

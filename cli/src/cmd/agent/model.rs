@@ -7,7 +7,8 @@ use std::thread;
 use std::time::Duration;
 
 use mesh30k_api::models::ModelState;
-use mesh30k_api::work::{Accepted, ModelReport};
+use mesh30k_api::routes;
+use mesh30k_api::work::ModelReport;
 use mesh30k_client::ApiClient;
 use mesh30k_models::upstream::{Found, Model};
 use mesh30k_tasks_core::attached::Offer;
@@ -101,7 +102,7 @@ impl Backend for Watched {
                 report = self.check(&mut found);
             }
             // An unchanged report is sent too, because the node forgets it when it restarts.
-            let is_reported = node.post::<_, Accepted>("/v1/work/model", &report).is_ok();
+            let is_reported = node.call(routes::REPORT_MODEL.with(&report)).is_ok();
             // This limits the rate of checks, because each answer ends the wait below.
             thread::sleep(PAUSE);
             if is_reported && report.failure.is_none() {

@@ -11,6 +11,7 @@ use std::time::Duration;
 
 use anyhow::{Context as _, Result};
 use mesh30k_api::agents::Declaration;
+use mesh30k_api::routes;
 use mesh30k_api::work::{SuperviseAnswer, SuperviseRequest};
 use mesh30k_client::{ApiClient, ClientError};
 use mesh30k_runtime::clock::monotonic;
@@ -144,7 +145,7 @@ impl<'a> Resident<'a> {
         let log = String::from_utf8_lossy(&log).into_owned();
         match self
             .client
-            .post("/v1/work/supervise", &SuperviseRequest { ended, log })
+            .call(routes::SUPERVISE.with(&SuperviseRequest { ended, log }))
         {
             _ if self.is_stopping.load(Ordering::Relaxed) => ControlFlow::Break(()),
             Err(ClientError::Refused(problem)) if problem.status == 401 => ControlFlow::Break(()),

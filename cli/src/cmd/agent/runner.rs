@@ -8,8 +8,7 @@ use std::time::Duration;
 use std::{io, thread};
 
 use anyhow::{Context as _, Result};
-use mesh30k_api::agents::{AttachAnswer, AttachedRow};
-use mesh30k_api::work::Accepted;
+use mesh30k_api::routes;
 use mesh30k_client::ApiClient;
 use mesh30k_ledger::types::SpanMs;
 use mesh30k_models::upstream::Found;
@@ -101,7 +100,7 @@ pub(super) fn run(
     let resident = definition.program()?.filter(|_| definition.resident);
     // Only the first stop reason is kept.
     let (end, ends) = sync_channel(1);
-    let attached: AttachAnswer = owner.post("/v1/agents", &declared)?;
+    let attached = owner.call(routes::ATTACH_AGENT.with(&declared))?;
     crate::signal::on_signal(end.clone(), End::Stopped)?;
     let server = Arc::new(Server {
         client: client.with_token(&attached.token),
@@ -166,12 +165,7 @@ pub(super) fn run(
         if let Some(subscriber) = &subscriber {
             subscriber.stop();
         }
-        let detach = || {
-            server
-                .client
-                .post::<_, Accepted>("/v1/work/detach", &())
-                .is_ok()
-        };
+        let detach = || server.client.call(routes::WORK_DETACH).is_ok();
         let is_detached = matches!(why, End::Detached) || detach();
         (why, is_detached)
     });
@@ -266,7 +260,7 @@ fn introduce(
     definition: &Definition,
     input: Option<&str>,
 ) -> Result<()> {
-    let row: AttachedRow = owner.get(&format!("/v1/agents/{name}"))?;
+    let row = owner.call(routes::AGENT.at(&name))?;
     let state = trial::introduce(session, owner, &row, definition, input)?.word();
     let mut out = Output::new(&row);
     out.line(format!(

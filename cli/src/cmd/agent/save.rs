@@ -8,8 +8,7 @@ use std::time::Duration;
 
 use anyhow::{Context as _, Result, bail};
 use mesh30k_api::agents::{AttachedRow, SAVED_AGENTS_MAX, SavedRow, definition_file};
-use mesh30k_api::tokens::OwnerAnswer;
-use mesh30k_api::work::Accepted;
+use mesh30k_api::routes;
 use mesh30k_client::ApiClient;
 use mesh30k_ledger::types::Hash;
 use mesh30k_runtime::clock::monotonic;
@@ -111,7 +110,7 @@ pub(in crate::cmd) fn local_data_dir(owner: &ApiClient) -> Result<PathBuf> {
                 .to_owned()
         ));
     }
-    let tokens = owner.get::<OwnerAnswer>("/v1/owner")?.directory;
+    let tokens = owner.call(routes::OWNER)?.directory;
     let data_dir = tokens
         .parent()
         .context("the node did not name its data directory")?;
@@ -138,7 +137,10 @@ pub(in crate::cmd) fn unless_interrupted<T: Send + 'static>(
 
 /// Returns the node's saved agents and its attached agents.
 pub(super) fn list(owner: &ApiClient) -> Result<(Vec<SavedRow>, Vec<AttachedRow>)> {
-    Ok((owner.get("/v1/saved-agents")?, owner.get("/v1/agents")?))
+    Ok((
+        owner.call(routes::SAVED_AGENTS)?,
+        owner.call(routes::AGENTS)?,
+    ))
 }
 
 /// Waits until the node runs this revision of the agent's file. The process of an earlier revision
@@ -173,9 +175,7 @@ fn undo(owner: &ApiClient, name: AgentName, file: &Path, previous: Option<&[u8]>
     let is_undone = match previous {
         Some(bytes) => private_file::replace(file, bytes).is_ok(),
         None => {
-            owner
-                .post::<_, Accepted>(&format!("/v1/agents/{name}/detach"), &())
-                .is_ok()
+            owner.call(routes::DETACH_AGENT.at(&name)).is_ok()
                 || mesh30k_files::remove(file).is_ok()
         }
     };

@@ -9,7 +9,9 @@ use std::sync::mpsc::{Receiver, RecvTimeoutError, sync_channel};
 use std::thread;
 use std::time::Duration;
 
+use mesh30k_api::routes;
 use mesh30k_api::start_barrier::{StartReport, StartWindow};
+use mesh30k_api::wait::Wait;
 use mesh30k_api::work::{Accepted, FailRequest, HeartbeatRequest, LeasedCall, StateRequest};
 use mesh30k_client::{ApiClient, ClientError};
 use mesh30k_ledger::types::SpanMs;
@@ -20,8 +22,8 @@ use super::attempt::{Answer, Attempt, Backend, CHUNK_TIMEOUT};
 use super::gate::{self, NoStart};
 use crate::output::note;
 
-/// Long-poll route for the next call. Its `wait_ms` is shorter than the client's request timeout.
-const NEXT: &str = "/v1/work/next?wait_ms=25000";
+/// The long poll for the next call. It is shorter than the client's request timeout.
+const POLL: Wait = Wait { wait_ms: 25_000 };
 /// Heartbeat interval. Heartbeat responses also notify the agent of freezes, so the interval is
 /// much shorter than the lease.
 const HEARTBEAT_INTERVAL: Duration = Duration::from_millis(500);
@@ -56,7 +58,7 @@ impl Server {
         let client = self.client.with_new_timeout(REQUEST_TIMEOUT);
         let mut is_unreachable = false;
         while !self.is_stopping.load(Ordering::Relaxed) {
-            match client.post::<_, Option<LeasedCall>>(NEXT, &()) {
+            match client.call(routes::NEXT_CALL.query(&POLL)) {
                 Ok(call) => {
                     is_unreachable = false;
                     if let Some(call) = &call {
@@ -96,9 +98,10 @@ impl Server {
             };
             let state = std::mem::take(&mut *attempt.state());
             if state != call.state {
-                let kept = client.post(
-                    &format!("/v1/work/{}/state", call.lease),
-                    &StateRequest { state },
+                let kept = client.call(
+                    routes::WORK_STATE
+                        .at(&call.lease)
+                        .with(&StateRequest { state }),
                 );
                 let Accepted {} = kept.map_err(|error| {
                     FailRequest::retryable(format!("cannot save the agent's state: {error}"))
@@ -140,9 +143,10 @@ impl Server {
             let is_waiting = || !attempt.is_over() && !work.is_finished();
             let start = attempt.release(&control, || await_window(client, call, is_waiting));
             if let Ok(started_us) = start {
-                let path = format!("/v1/work/{}/started", call.lease);
-                if let Err(error) = with_retries(|| client.post(&path, &StartReport { started_us }))
-                {
+                let report = routes::WORK_STARTED
+                    .at(&call.lease)
+                    .with(&StartReport { started_us });
+                if let Err(error) = with_retries(|| client.call(report.clone())) {
                     attempt.log(format!("cannot report the start: {error}\n").as_bytes());
                 }
             }
@@ -167,7 +171,6 @@ impl Server {
         attempt: &Attempt,
         ended: &Receiver<()>,
     ) {
-        let path = format!("/v1/work/{}/heartbeat", call.lease);
         let timeout = if call.offer.endpoint.is_some() {
             CHUNK_TIMEOUT
         } else {
@@ -183,7 +186,10 @@ impl Server {
             for line in log.lines() {
                 note(format_args!("  | {line}"));
             }
-            match client.post_within(&path, &HeartbeatRequest { log }, timeout) {
+            let heartbeat = routes::WORK_HEARTBEAT
+                .at(&call.lease)
+                .with(&HeartbeatRequest { log });
+            match client.call_within(heartbeat, timeout) {
                 Ok(Accepted {}) => renewed = monotonic(),
                 Err(ClientError::Refused(problem)) if problem.status < 500 => break,
                 Err(_) => {}
@@ -206,9 +212,9 @@ fn await_window(
     call: &LeasedCall,
     is_waiting: impl Fn() -> bool,
 ) -> Option<StartWindow> {
-    let path = format!("/v1/work/{}/ready?wait_ms=1000", call.lease);
+    let wait = Wait { wait_ms: 1_000 };
     while is_waiting() {
-        match client.post::<_, Option<StartWindow>>(&path, &serde_json::Map::new()) {
+        match client.call(routes::WORK_READY.at(&call.lease).query(&wait)) {
             Ok(Some(window)) => return Some(window),
             Ok(None) => {}
             Err(error) if is_transient(&error) => thread::sleep(RETRY_PAUSE),
@@ -234,8 +240,8 @@ fn deliver(
     answer: &Answer,
 ) -> Result<Accepted, ClientError> {
     with_retries(|| match answer {
-        Ok(done) => client.post(&format!("/v1/work/{}/done", call.lease), done),
-        Err(failed) => client.post(&format!("/v1/work/{}/fail", call.lease), failed),
+        Ok(done) => client.call(routes::WORK_DONE.at(&call.lease).with(done)),
+        Err(failed) => client.call(routes::WORK_FAIL.at(&call.lease).with(failed)),
     })
 }
 

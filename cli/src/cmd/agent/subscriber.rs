@@ -10,11 +10,13 @@ use std::thread;
 use std::time::Duration;
 
 use anyhow::{Result, anyhow};
+use mesh30k_api::routes;
 use mesh30k_api::start_barrier::StartWindow;
 use mesh30k_api::subscribers::{
     Notice, NoticeKind, NoticesAnswer, NoticesRequest, Report, ReportState, ReportsRequest,
 };
-use mesh30k_api::work::{Accepted, SuperviseAnswer, SuperviseRequest};
+use mesh30k_api::wait::Wait;
+use mesh30k_api::work::SuperviseRequest;
 use mesh30k_arrival_core::event::EventId;
 use mesh30k_client::{ApiClient, ClientError};
 use mesh30k_ledger::types::{AgentId, SpanMs};
@@ -29,8 +31,8 @@ use super::program::EventTarget;
 use super::serve::{REQUEST_TIMEOUT, RETRY_PAUSE, is_transient};
 use crate::output::note;
 
-/// Long-poll route for notices. Its `wait_ms` is shorter than the client's request timeout.
-const NEXT: &str = "/v1/work/events/next?wait_ms=25000";
+/// The long poll for notices. It is shorter than the client's request timeout.
+const POLL: Wait = Wait { wait_ms: 25_000 };
 /// Maximum number of events that are prepared or running. Each has two processes.
 const OPEN_EVENTS_MAX: usize = 16;
 /// An event is remembered until this long after T, so that a repeated notice is ignored.
@@ -154,7 +156,10 @@ impl Subscriber {
     fn poll(&self, request: &NoticesRequest) -> Option<Vec<Notice>> {
         let mut has_warned = false;
         while !self.is_stopping() {
-            match self.client.post(NEXT, request) {
+            match self
+                .client
+                .call(routes::NEXT_NOTICES.query(&POLL).with(request))
+            {
                 Ok(NoticesAnswer { notices }) => return Some(notices),
                 Err(ClientError::Refused(problem)) if problem.status == 401 => break,
                 Err(error) => {
@@ -395,10 +400,7 @@ impl Subscriber {
             reports: vec![report],
         };
         let begun = monotonic();
-        while let Err(error) = self
-            .client
-            .post::<_, Accepted>("/v1/work/events/report", &request)
-        {
+        while let Err(error) = self.client.call(routes::REPORT_EVENTS.with(&request)) {
             if self.is_stopping() {
                 return;
             }
@@ -419,10 +421,7 @@ impl Subscriber {
                 note(format_args!("  | {line}"));
             }
             let request = SuperviseRequest { ended: None, log };
-            drop(
-                self.client
-                    .post::<_, SuperviseAnswer>("/v1/work/supervise", &request),
-            );
+            drop(self.client.call(routes::SUPERVISE.with(&request)));
         }
     }
 }

@@ -17,6 +17,7 @@ use std::thread;
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, bail};
+use mesh30k_api::routes;
 use mesh30k_api::work::{Accepted, DoneRequest, FailRequest, STDERR_BYTES_MAX};
 use mesh30k_client::ApiClient;
 use mesh30k_plans_core::action::Action;
@@ -160,7 +161,7 @@ impl ToolServer {
         if tools != state.declared {
             let declared = self
                 .owner
-                .post(&format!("/v1/agents/{}/tools", self.name), &tools);
+                .call(routes::SET_AGENT_TOOLS.at(&self.name).with(&tools));
             let Accepted {} = declared.context("cannot declare the server's new tools")?;
             note("The server's tools have changed; see `mesh30k plan actions`.");
             state.declared.clone_from(&tools);

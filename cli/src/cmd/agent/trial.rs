@@ -5,10 +5,11 @@ use std::thread;
 use std::time::Duration;
 
 use anyhow::{Context as _, Result};
-use mesh30k_api::agents::{AttachedRow, TrialAnswer, TrialRequest};
-use mesh30k_api::mesh::AgentRow;
+use mesh30k_api::agents::{AttachedRow, TrialRequest};
+use mesh30k_api::mesh::{AgentParams, FindParams};
+use mesh30k_api::routes;
 use mesh30k_client::ApiClient;
-use mesh30k_client::operations::{FOUND_MAX, FindRequest, find};
+use mesh30k_client::operations::FOUND_MAX;
 use mesh30k_ledger::types::Capabilities;
 use mesh30k_plans_core::action::{Action, Hazard};
 use mesh30k_plans_core::catalog::Catalog;
@@ -96,7 +97,7 @@ pub(super) fn introduce(
 
 /// Prints the actions that an MCP server has added. `?` marks an optional parameter.
 fn show_actions(owner: &ApiClient, row: &AttachedRow) -> Result<()> {
-    let Catalog { mut actions, .. } = owner.get("/v1/plans/catalog")?;
+    let Catalog { mut actions, .. } = owner.call(routes::PLAN_CATALOG)?;
     actions.retain(|action| {
         action
             .tool
@@ -147,7 +148,11 @@ pub(in crate::cmd) fn wait_listed(client: &ApiClient, row: &AttachedRow) -> Resu
 /// Searches only the agent's cluster, because the mesh may have more agents of this name than one
 /// search returns.
 fn is_listed(client: &ApiClient, row: &AttachedRow) -> Result<bool> {
-    let placed: Vec<AgentRow> = client.get(&format!("/v1/mesh/agents?agent={}", row.agent))?;
+    let query = AgentParams {
+        agent: Some(row.agent),
+        ..AgentParams::default()
+    };
+    let placed = client.call(routes::MESH_AGENTS.query(&query))?;
     let Some(cluster) = placed.first().map(|placed| placed.cluster) else {
         return Ok(false);
     };
@@ -156,14 +161,14 @@ fn is_listed(client: &ApiClient, row: &AttachedRow) -> Result<bool> {
     } else {
         row.skill.capabilities()
     };
-    let capabilities = wanted.names().map(str::to_owned).collect();
-    let order = FindRequest {
-        capabilities,
+    let order = FindParams {
+        capability: Vec::from_iter(wanted.names()).join(","),
         cluster: Some(cluster),
         n: Some(FOUND_MAX),
-        ..FindRequest::default()
+        ..FindParams::default()
     };
-    Ok(find(client, &order)?
+    Ok(client
+        .call(routes::FIND_AGENTS.query(&order))?
         .iter()
         .any(|found| (found.agent, found.name) == (row.agent, Some(row.name))))
 }
@@ -174,8 +179,8 @@ fn run(owner: &ApiClient, row: &AttachedRow, input: &str) -> Result<()> {
     let request = TrialRequest {
         input: input.as_bytes().to_vec(),
     };
-    let answer: TrialAnswer = owner
-        .post(&format!("/v1/agents/{}/trial", row.name), &request)
+    let answer = owner
+        .call(routes::TRY_AGENT.at(&row.name).with(&request))
         .context(FAILED)?;
     let output = match std::str::from_utf8(&answer.output) {
         Ok("") => "(empty)".to_owned(),

@@ -93,7 +93,7 @@ impl Talk<'_> {
         let mut failures = Vec::new();
         let mut first_code = None;
         let mut emitted = Ok(());
-        let outcome = self.client.turn(self.name.as_str(), &request, |event| {
+        let outcome = self.client.turn(&self.name, &request, |event| {
             if let TurnEvent::Failed(failure) = &event {
                 first_code.get_or_insert(failure.failure_code);
                 let prefix = match printer.partners.get(failure.member) {

@@ -13,6 +13,7 @@ use axum::http::{StatusCode, header};
 use axum::response::{IntoResponse as _, Response};
 use futures::{StreamExt as _, stream};
 use mesh30k_api::permissions::AS_LOGIN_HEADER;
+use mesh30k_api::routes;
 use tokio::io::{AsyncBufReadExt as _, AsyncReadExt as _, AsyncWriteExt as _, BufReader};
 use tokio::net::TcpStream;
 use tokio::time::timeout;
@@ -29,7 +30,7 @@ pub(super) async fn forward(
     token: &str,
     request: Request,
 ) -> io::Result<Response> {
-    let kind = if request.uri().path() == "/v1/live" {
+    let kind = if request.uri().path() == routes::LIVE.path() {
         "text/event-stream"
     } else {
         "application/json"

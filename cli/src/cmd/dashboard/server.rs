@@ -13,6 +13,7 @@ use axum::response::{IntoResponse as _, Response};
 use axum::routing::{get, post};
 use axum::{Json, Router};
 use mesh30k_api::permissions::{Permission, Scope};
+use mesh30k_api::routes;
 use mesh30k_api::signer::{CommandRequest, SignerAnswer, SignerKey};
 use mesh30k_client::ApiClient;
 use mesh30k_client::signer::{Signer, Step};
@@ -123,13 +124,13 @@ impl Server {
 
 fn routes(dashboard: Arc<DashboardState>) -> Router {
     Router::new()
-        .route("/signer", get(keys))
+        .route(routes::SIGNER.path(), get(keys))
         .route(
-            "/signer/preview",
+            routes::PREVIEW_COMMAND.path(),
             post(|dashboard, body| order(dashboard, body, Step::Preview)),
         )
         .route(
-            "/signer/execute",
+            routes::EXECUTE_COMMAND.path(),
             post(|dashboard, body| order(dashboard, body, Step::Execute)),
         )
         .route("/v1/{*path}", get(forward).post(forward))

@@ -3,9 +3,9 @@
 
 use anyhow::{Result, bail, ensure};
 use clap::ValueEnum;
-use mesh30k_api::diagnosis::{Diagnosis, Severity};
-use mesh30k_client::urls::percent_encode;
-use mesh30k_ledger::types::{ProposalId, TxId};
+use mesh30k_api::diagnosis::{Diagnosis, LateParams, NoWorkParams, Severity, VoteParams};
+use mesh30k_api::routes;
+use mesh30k_ledger::types::TxId;
 use mesh30k_terminal::{Line, Tone};
 
 use crate::cmd::event::id::EventPrefix;
@@ -46,30 +46,32 @@ impl Topic {
             voter.is_none() || self == Self::Vote,
             UsageError("--account applies only to the topic `vote`".into())
         );
-        let question = match (self, subject) {
-            (Self::NotReady, None) => "not-ready".to_owned(),
-            (Self::NoWork, None) => "no-work".to_owned(),
-            (Self::NoWork, Some(agent)) => {
-                format!("no-work?agent={}", percent_encode(agent))
+        let why = match (self, subject) {
+            (Self::NotReady, None) => session.client()?.call(routes::WHY_NOT_READY)?,
+            (Self::NoWork, agent) => {
+                let query = NoWorkParams {
+                    agent: agent.map(str::to_owned),
+                };
+                session.client()?.call(routes::WHY_NO_WORK.query(&query))?
             }
-            (Self::Unpaid, None) => "unpaid".to_owned(),
-            (Self::Late, None) => "late".to_owned(),
+            (Self::Unpaid, None) => session.client()?.call(routes::WHY_UNPAID)?,
+            (Self::Late, None) => session.client()?.call(routes::WHY_LATE)?,
             (Self::Late, Some(event)) => {
                 let event: EventPrefix = UsageError::parse("event ID", event)?;
-                format!("late?event={}", event.resolve(&session.client()?)?)
+                let client = session.client()?;
+                let event = Some(event.resolve(&client)?);
+                client.call(routes::WHY_LATE.query(&LateParams { event }))?
             }
             (Self::Vote, Some(proposal)) => {
-                let proposal: ProposalId = UsageError::parse("proposal ID", proposal)?;
-                format!(
-                    "vote?proposal={proposal}&account={}",
-                    session.account(voter.unwrap_or(NODE_KEY))?
-                )
+                let query = VoteParams {
+                    proposal: UsageError::parse("proposal ID", proposal)?,
+                    account: session.account(voter.unwrap_or(NODE_KEY))?,
+                };
+                session.client()?.call(routes::WHY_VOTE.query(&query))?
             }
             (Self::Transaction, Some(id)) => {
-                format!(
-                    "transaction/{}",
-                    UsageError::parse::<TxId>("transaction ID", id)?
-                )
+                let id: TxId = UsageError::parse("transaction ID", id)?;
+                session.client()?.call(routes::WHY_TRANSACTION.at(&id))?
             }
             (Self::Vote, None) => bail!(UsageError(
                 "add the proposal's ID; `mesh30k gov list` shows it".into()
@@ -85,7 +87,7 @@ impl Topic {
                 )))
             }
         };
-        let why: Diagnosis = session.client()?.get(&format!("/v1/why/{question}"))?;
+
         let mut out = Output::new(&why);
         out.styled(lines(&why, screen::columns()));
         Ok(out)

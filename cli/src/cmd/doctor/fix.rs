@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use anyhow::{Result, anyhow};
 use mesh30k_api::heal::{HealAction, HealCommand, HealOutcome, HealReport, HealStep, is_within};
+use mesh30k_api::routes;
 use mesh30k_client::ApiClient;
 use mesh30k_ledger::types::Scope;
 use mesh30k_membership_core::health::BreakerCommand;
@@ -30,7 +31,7 @@ impl Repair {
     pub(super) fn run(self, session: &Session) -> Result<Output> {
         let client = session.client()?.with_new_timeout(TIMEOUT);
         let mut report: HealReport = if self.dry_run {
-            client.get(&format!("/v1/heal/{}", self.target))?
+            client.call(routes::PREVIEW_HEAL.at(&self.target))?
         } else {
             self.order(session, &client)?
         };
@@ -51,13 +52,10 @@ impl Repair {
         let nonce = getrandom::u64().map_err(|error| {
             anyhow!("cannot get random bytes from the operating system: {error}")
         })?;
-        let mut report: HealReport = client.post(
-            "/v1/heal",
-            &wallet.order(HealCommand {
-                scope: self.target,
-                nonce,
-            })?,
-        )?;
+        let mut report = client.call(routes::HEAL.with(&wallet.order(HealCommand {
+            scope: self.target,
+            nonce,
+        })?))?;
         // The node suggests which circuit breakers to close, but is not trusted. Sign commands only
         // for breakers within the requested scope.
         for scope in std::mem::take(&mut report.closable)
@@ -69,7 +67,7 @@ impl Repair {
                 reason: "closed by `doctor --fix`: its hosts are responding".to_owned(),
                 open_for_ms: 0,
             };
-            let step = match client.send_breaker_command(&wallet.order(order)?) {
+            let step = match client.call(routes::COMMAND_BREAKER.with(&wallet.order(order)?)) {
                 Ok(_) => HealStep::new(
                     HealAction::Reset,
                     scope,

@@ -1,7 +1,8 @@
 //! `mesh30k event list`: lists the events started on a node.
 
 use anyhow::Result;
-use mesh30k_api::events::EventReport;
+use mesh30k_api::events::{EventReport, ListParams};
+use mesh30k_api::routes;
 use mesh30k_client::ApiClient;
 use mesh30k_ledger::types::TimeMs;
 
@@ -11,7 +12,7 @@ use crate::session::Session;
 
 /// Returns all reports that the node has kept, newest first.
 pub(super) fn fetch(client: &ApiClient) -> Result<Vec<EventReport>> {
-    Ok(client.get("/v1/events?limit=256")?)
+    Ok(client.call(routes::EVENTS.query(&ListParams { limit: Some(256) }))?)
 }
 
 pub(super) fn run(session: &Session) -> Result<Output> {

@@ -3,7 +3,8 @@
 
 use anyhow::{Result, bail};
 use clap::Subcommand;
-use mesh30k_api::rewards::{AwardRow, AwardsPage};
+use mesh30k_api::rewards::{AwardCursor, AwardRow};
+use mesh30k_api::routes;
 use mesh30k_ledger::features::awards::{AwardStatus, AwardTerms};
 use mesh30k_ledger::operation::{CancelAward, EndorseAward, Operation};
 use mesh30k_ledger::types::{Contribution, Hash, Uftns};
@@ -138,7 +139,9 @@ fn propose(session: &Session, key: &str, terms: AwardTerms) -> Result<Output> {
 /// Returns the only award whose id starts with `prefix`.
 fn find(session: &Session, prefix: &str) -> Result<AwardRow> {
     let first = format!("{prefix:0<64}").parse().unwrap_or(Hash::ZERO);
-    let page: AwardsPage = session.client()?.get(&format!("/v1/awards?from={first}"))?;
+    let page = session
+        .client()?
+        .call(routes::AWARDS.query(&AwardCursor { from: Some(first) }))?;
     let mut matching = page
         .rows
         .into_iter()
@@ -157,7 +160,7 @@ fn list(session: &Session, account: Option<&str>) -> Result<Output> {
     let mut from = Some(Hash::ZERO);
     // Read every page, so that junk proposals cannot hide an award from the guardians.
     while let Some(first) = from {
-        let page: AwardsPage = client.get(&format!("/v1/awards?from={first}"))?;
+        let page = client.call(routes::AWARDS.query(&AwardCursor { from: Some(first) }))?;
         rows.extend(
             page.rows
                 .into_iter()

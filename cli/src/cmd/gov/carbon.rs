@@ -2,6 +2,7 @@
 
 use anyhow::Result;
 use clap::{Args, Subcommand};
+use mesh30k_api::routes;
 use mesh30k_ledger::operation::{
     MAX_EMERGENCY_MS, MAX_INTENSITY_MG_PER_KWH, Operation, ReportIntensity, SignalEmergency,
 };
@@ -111,7 +112,7 @@ fn signal(session: &Session, args: &SignalArgs) -> Result<Output> {
 /// Returns the active emergencies, and all unexpired signals.
 pub(super) fn emergencies(session: &Session) -> Result<Output> {
     let client = session.client()?;
-    let rows = client.emergencies()?;
+    let rows = client.call(routes::EMERGENCIES)?;
     let mut out = Output::new(&rows);
     let now = client.status()?.final_time;
     let names = session.names();

@@ -9,8 +9,8 @@ use mesh30k_api::proposals::{
     PAGE_DEFAULT, PAGE_MAX, ProposalRow, ProposalsQuery, VOTES_MAX, VoterRow, status_word,
     voter_list,
 };
+use mesh30k_api::routes;
 use mesh30k_ledger::features::governance::{Choice, ProposalStatus};
-use mesh30k_ledger::features::policy::Denial;
 use mesh30k_ledger::parameters::Parameter;
 use mesh30k_ledger::types::{AccountId, ProposalId};
 use mesh30k_terminal::{Line, grouped, percent};
@@ -61,14 +61,16 @@ impl ListArgs {
         let voters = Some(voter_list(&own.accounts()));
         let before = before.map(|id| id.0);
         let limit = Some(limit);
-        let page = session.client()?.proposals(&ProposalsQuery {
-            before,
-            limit,
-            unsettled,
-            offset,
-            voters,
-            needs_vote,
-        })?;
+        let page = session
+            .client()?
+            .call(routes::PROPOSALS.query(&ProposalsQuery {
+                before,
+                limit,
+                unsettled,
+                offset,
+                voters,
+                needs_vote,
+            }))?;
         let mut out = Output::new(&page);
         let Some(last) = page.proposals.last() else {
             out.line(if needs_vote {
@@ -172,7 +174,7 @@ fn proposal_cells(row: &ProposalRow, name: &dyn Fn(&AccountId) -> String) -> Vec
 
 pub(super) fn votes(session: &Session, proposal: ProposalId, choices: &[Choice]) -> Result<Output> {
     let client = session.client()?;
-    let mut votes = client.votes(proposal)?;
+    let mut votes = client.call(routes::PROPOSAL_VOTES.at(&proposal))?;
     let cast = votes.len();
     if cast >= VOTES_MAX {
         note(format_args!(
@@ -282,7 +284,7 @@ fn explain(parameter: Parameter, row: &ParameterRow, columns: usize) -> Vec<Line
 }
 
 pub(super) fn constitution(session: &Session) -> Result<Output> {
-    let answer = session.client()?.constitution()?;
+    let answer = session.client()?.call(routes::CONSTITUTION)?;
     let mut out = Output::new(&answer);
     out.table(
         &["fixed limit", "value"],
@@ -297,7 +299,7 @@ pub(super) fn constitution(session: &Session) -> Result<Output> {
 }
 
 pub(super) fn roles(session: &Session) -> Result<Output> {
-    let rows = session.client()?.roles()?;
+    let rows = session.client()?.call(routes::ROLES)?;
     let mut out = Output::new(&rows);
     if rows.is_empty() {
         out.line("No account holds a role.");
@@ -324,7 +326,7 @@ pub(super) fn roles(session: &Session) -> Result<Output> {
 }
 
 pub(super) fn policy(session: &Session) -> Result<Output> {
-    let denials: Vec<Denial> = session.client()?.get("/v1/policy")?;
+    let denials = session.client()?.call(routes::POLICY)?;
     let mut out = Output::new(&denials);
     if denials.is_empty() {
         out.line("Nothing is denied.");

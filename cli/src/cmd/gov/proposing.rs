@@ -5,6 +5,7 @@ use std::path::PathBuf;
 use anyhow::{Context as _, Result, ensure};
 use clap::Args;
 use mesh30k_api::proposals::{ProposalEffects, ProposalSimulation, threshold};
+use mesh30k_api::routes;
 use mesh30k_api::transactions::TransactionRow;
 use mesh30k_ledger::features::governance::{
     ElectedRole, MAX_DESCRIPTION_BYTES, MAX_TITLE_BYTES, ProposalKind, ProposalStatus, Rules,
@@ -146,7 +147,7 @@ impl Proposer {
         ensure!(
             session
                 .client()?
-                .roles()?
+                .call(routes::ROLES)?
                 .iter()
                 .any(|row| row.role == ElectedRole::Guardian && row.account == account),
             RefusedError(format!(

@@ -8,6 +8,7 @@ use clap::Args;
 use mesh30k_api::proposals::{
     Forecast, GuardianSignals, ProposalDetail, VoterRow, status_word, threshold,
 };
+use mesh30k_api::routes;
 use mesh30k_api::tuning::CanaryRow;
 use mesh30k_ledger::features::governance::{ProposalKind, ProposalStatus, Track};
 use mesh30k_ledger::parameters::Parameter;
@@ -48,7 +49,7 @@ impl ShowArgs {
             )
         );
         let canary: Option<CanaryRow> = if has_started {
-            Some(client.get(&format!("/v1/canaries/{}", self.proposal))?)
+            Some(client.call(routes::CANARY.at(&self.proposal))?)
         } else {
             None
         };

@@ -3,7 +3,8 @@
 
 use anyhow::{Result, bail};
 use clap::Args;
-use mesh30k_api::tuning::{DayRow, Draft, Suggestions, WatchedMetric};
+use mesh30k_api::routes;
+use mesh30k_api::tuning::{DayRow, Draft, WatchedMetric};
 use mesh30k_ledger::features::governance::{Canary, ProposalKind};
 use mesh30k_terminal::count;
 
@@ -29,7 +30,7 @@ pub(crate) struct SuggestArgs {
 
 impl SuggestArgs {
     pub(super) fn run(self, session: &Session) -> Result<Output> {
-        let suggestions: Suggestions = session.client()?.get("/v1/suggestions")?;
+        let suggestions = session.client()?.call(routes::SUGGESTIONS)?;
         if self.submit {
             return submit(session, suggestions.draft, self.key);
         }

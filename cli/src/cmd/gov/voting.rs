@@ -3,6 +3,7 @@
 use anyhow::Result;
 use clap::{Args, ValueEnum};
 use mesh30k_api::delegations::DelegationRow;
+use mesh30k_api::routes;
 use mesh30k_ledger::features::governance::{ProposalStatus, Topic, Track};
 use mesh30k_ledger::operation::{DelegateVotes, Operation};
 use mesh30k_ledger::types::ProposalId;
@@ -89,7 +90,9 @@ pub(super) fn delegate(
 }
 
 pub(super) fn delegations(session: &Session, account: &str) -> Result<Output> {
-    let answer = session.client()?.delegations(&session.account(account)?)?;
+    let answer = session
+        .client()?
+        .call(routes::DELEGATIONS.at(&session.account(account)?))?;
     let mut out = Output::new(&answer);
     let names = session.names();
     let cells = |row: &DelegationRow| {

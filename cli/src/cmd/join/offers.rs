@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::fmt::Display;
 
 use mesh30k_api::diagnosis::{Finding, FindingKind as Kind, Severity};
-use mesh30k_api::models::ModelRow;
+use mesh30k_api::routes;
 use mesh30k_client::{ApiClient, ClientError};
 use mesh30k_ledger::types::NodeId;
 use mesh30k_terminal::count;
@@ -32,7 +32,7 @@ pub(super) fn findings(client: &ApiClient, me: Option<NodeId>) -> Vec<Finding> {
 }
 
 fn hosts(client: &ApiClient, me: Option<NodeId>) -> Result<String, ClientError> {
-    let mut quotes = client.quotes()?.quotes;
+    let mut quotes = client.call(routes::QUOTES)?.quotes;
     quotes.retain(|quote| Some(quote.host) != me);
     if quotes.is_empty() {
         return Ok("no other host has answered yet; `mesh30k task quote` asks again".to_owned());
@@ -58,7 +58,7 @@ fn programs(client: &ApiClient) -> Result<String, ClientError> {
 }
 
 fn on_sale(client: &ApiClient) -> Result<Option<String>, ClientError> {
-    let servers: Vec<ModelRow> = client.get("/v1/model-servers")?;
+    let servers = client.call(routes::MODEL_SERVERS)?;
     let all: BTreeSet<_> = servers.iter().map(|server| server.name).collect();
     let models: BTreeSet<_> = servers
         .iter()

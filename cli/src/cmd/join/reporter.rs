@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use mesh30k_api::diagnosis::{Finding, FindingKind as Kind, Severity};
 use mesh30k_api::live::LiveState;
+use mesh30k_api::routes;
 use mesh30k_api::status::{AddressRow, AddressScope, Reachability, Status};
 use mesh30k_client::ApiClient;
 use mesh30k_config::Config;
@@ -166,7 +167,7 @@ impl ProgressReporter {
 
     /// Returns `None` unless the node is a hub or a volunteer, or `p2p.hub` has just changed.
     fn hub_finding(&self, client: &ApiClient) -> Option<Finding> {
-        let LiveState { hub, status, .. } = client.get("/v1/live/state").ok()?;
+        let LiveState { hub, status, .. } = client.call(routes::LIVE_STATE).ok()?;
         let is_volunteer = self.config.p2p.hub;
         if hub.as_ref().is_some_and(|hub| hub.is_volunteer) != is_volunteer {
             let change = if is_volunteer {

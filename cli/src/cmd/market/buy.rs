@@ -5,7 +5,8 @@ use std::path::{Path, PathBuf};
 use anyhow::{Context as _, Result, bail, ensure};
 use clap::Args;
 use mesh30k_api::blobs::BlobPin;
-use mesh30k_api::market::ListingRow;
+use mesh30k_api::market::{Download, ListingRow};
+use mesh30k_api::routes;
 use mesh30k_api::tasks::MAX_COST_DEFAULT;
 use mesh30k_api::transactions::TransactionRow;
 use mesh30k_ledger::features::market::Item;
@@ -126,7 +127,7 @@ impl BuyArgs {
         let mut paid = None;
         if delivery_node(row) != Some(here) || session.is_dry_run() || session.is_offline() {
             let total_bytes = node
-                .check_listing(&row.id)
+                .call(routes::CHECK_LISTING.at(&row.id))
                 .context("nothing was paid")?
                 .total_bytes;
             paid = self.pay(session, row, 1, Some(here))?;
@@ -142,7 +143,11 @@ impl BuyArgs {
             note("already bought; downloading without another transaction");
         }
         let deliver = || -> Result<_> {
-            let blob = node.download_listing(&row.id, buyer)?;
+            let blob = node.call_without_timeout(
+                routes::DOWNLOAD_LISTING
+                    .at(&row.id)
+                    .with(&Download { buyer }),
+            )?;
             match &self.out {
                 Some(out) => save(&node, &blob, out)?,
                 None => {

@@ -6,6 +6,7 @@ mod report;
 
 use anyhow::{Result, anyhow, bail};
 use clap::{Args, Subcommand};
+use mesh30k_api::routes;
 use mesh30k_client::carbon_totals::CarbonTotals;
 use mesh30k_ledger::operation::{Operation, RetireCredits, TransferCredits};
 use mesh30k_ledger::types::{CarbonMass, TimeMs};
@@ -251,7 +252,7 @@ fn csv(out: &mut Output, accounting: &CarbonTotals) -> Result<()> {
 
 fn credits(session: &Session) -> Result<Output> {
     let client = session.client()?;
-    let answer = client.credits()?;
+    let answer = client.call(routes::CARBON_CREDITS)?;
     let mut out = Output::new(&answer);
     let totals = answer.totals;
     let sign = if totals.is_conserved() { "=" } else { "IS NOT" };

@@ -6,6 +6,7 @@ use anyhow::{Context as _, Result, bail, ensure};
 use clap::{Args, ValueEnum};
 use mesh30k_api::blobs::BlobPin;
 use mesh30k_api::market::{ListingsQuery, NAMED_PROGRAM, program_name};
+use mesh30k_api::routes;
 use mesh30k_client::ApiClient;
 use mesh30k_client::ClientError;
 use mesh30k_client::blobs::blob_ref;
@@ -365,10 +366,10 @@ impl CommonArgs {
         let client = session.client()?;
         let seller = session.sender(&self.key)?.0;
         let namesakes = client
-            .listings(&ListingsQuery {
+            .call(routes::LISTINGS.query(&ListingsQuery {
                 all: true,
                 ..published::query(name, Some(seller))
-            })?
+            }))?
             .rows;
         for old in namesakes
             .iter()

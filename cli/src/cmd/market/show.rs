@@ -4,6 +4,7 @@ use anyhow::Result;
 use clap::Args;
 use clap::builder::PossibleValuesParser;
 use mesh30k_api::market::{KINDS, ListingRow, ListingsQuery, Page, program_name};
+use mesh30k_api::routes;
 use mesh30k_ledger::features::market::{Impact, Item, Listing, Rating};
 use mesh30k_ledger::types::CarbonMass;
 use mesh30k_terminal::count;
@@ -62,7 +63,7 @@ impl ListArgs {
             offset,
             limit: Some(limit),
         };
-        let page = session.client()?.listings(&query)?;
+        let page = session.client()?.call(routes::LISTINGS.query(&query))?;
         let mut out = Output::new(&page);
         let names = session.names();
         let cells = |row: &ListingRow| {

@@ -6,8 +6,9 @@ mod slow;
 
 use anyhow::Result;
 use clap::{ArgGroup, Args, ValueEnum};
-use mesh30k_api::mesh::{AgentRow, HistoryAnswer, StatisticsRow};
-use mesh30k_client::operations::{self, FindRequest};
+use mesh30k_api::mesh::{AgentParams, FindParams, HistoryParams, StatisticsParams};
+use mesh30k_api::report::SlowParams;
+use mesh30k_api::routes;
 use mesh30k_ledger::types::{AgentClass, AgentId, ClusterId, Region, SectorId, Uftns};
 use mesh30k_membership_core::registry::Extreme;
 use mesh30k_runtime::clock::wall_ms;
@@ -139,17 +140,6 @@ pub(crate) enum By {
     Cluster,
 }
 
-impl ScopeFilter {
-    /// Returns the filters as a URL query.
-    fn query(&self, limit: u32) -> String {
-        let mut query = format!("limit={limit}");
-        query.extend(self.sector.map(|sector| format!("&sector={sector}")));
-        query.extend(self.cluster.map(|cluster| format!("&cluster={cluster}")));
-        query.extend(self.agent.map(|agent| format!("&agent={agent}")));
-        query
-    }
-}
-
 impl Agents {
     pub(super) fn run(self, session: &Session) -> Result<Output> {
         if !self.words.is_empty() {
@@ -164,18 +154,28 @@ impl Agents {
             .state
             .as_ref()
             .map(|state| state.replace(|letter: char| !letter.is_ascii_alphabetic(), ""));
-        let mut query = self.scope.query(self.limit.unwrap_or(LIST_ROWS));
-        query.extend(node.map(|node| format!("&node={node}")));
-        query.extend(self.class.map(|class| format!("&class={class}")));
-        query.extend(state.map(|state| format!("&state={state}")));
+        let ScopeFilter {
+            sector,
+            cluster,
+            agent,
+        } = self.scope;
+        let query = AgentParams {
+            sector,
+            cluster,
+            node,
+            agent,
+            class: self.class,
+            state,
+            limit: Some(self.limit.unwrap_or(LIST_ROWS) as usize),
+        };
         list(session, &query)
     }
 }
 
 impl Find {
     pub(super) fn run(self, session: &Session) -> Result<Output> {
-        let request = FindRequest {
-            capabilities: self.capability,
+        let request = FindParams {
+            capability: self.capability.join(","),
             max_score: self.max_score,
             class: self.class,
             region: self.region,
@@ -184,7 +184,7 @@ impl Find {
             sort: Some(self.sort),
             state: Some(self.state),
             n: Some(self.limit as usize),
-            ..FindRequest::default()
+            ..FindParams::default()
         };
         find(session, &request)
     }
@@ -192,7 +192,21 @@ impl Find {
 
 impl Slow {
     pub(super) fn run(self, session: &Session) -> Result<Output> {
-        slow::run(session, &self.scope.query(self.limit))
+        let ScopeFilter {
+            sector,
+            cluster,
+            agent,
+        } = self.scope;
+        let limit = Some(u16::try_from(self.limit).unwrap_or(u16::MAX));
+        slow::run(
+            session,
+            &SlowParams {
+                sector,
+                cluster,
+                agent,
+                limit,
+            },
+        )
     }
 }
 
@@ -202,8 +216,8 @@ impl History {
     }
 }
 
-fn list(session: &Session, query: &str) -> Result<Output> {
-    let rows: Vec<AgentRow> = session.client()?.get(&format!("/v1/mesh/agents?{query}"))?;
+fn list(session: &Session, query: &AgentParams) -> Result<Output> {
+    let rows = session.client()?.call(routes::MESH_AGENTS.query(query))?;
     let mut out = Output::new(&rows);
     let rows = rows
         .iter()
@@ -240,8 +254,8 @@ fn list(session: &Session, query: &str) -> Result<Output> {
     Ok(out)
 }
 
-fn find(session: &Session, order: &FindRequest) -> Result<Output> {
-    let rows = operations::find(&session.client()?, order)?;
+fn find(session: &Session, order: &FindParams) -> Result<Output> {
+    let rows = session.client()?.call(routes::FIND_AGENTS.query(order))?;
     let mut out = Output::new(&rows);
     let hosts = rows
         .iter()
@@ -300,9 +314,12 @@ pub(super) fn statistics(session: &Session, by: By) -> Result<Output> {
         By::Sector => "sector",
         By::Cluster => "cluster",
     };
-    let rows: Vec<StatisticsRow> = session
+    let query = StatisticsParams {
+        by: Some(by.to_owned()),
+    };
+    let rows = session
         .client()?
-        .get(&format!("/v1/mesh/statistics?by={by}"))?;
+        .call(routes::MESH_STATISTICS.query(&query))?;
     let mut out = Output::new(&rows);
     let who = |extreme: Option<Extreme>| or_dash(extreme.map(|extreme| extreme.agent));
     let rows = rows.iter().map(|row| {
@@ -351,17 +368,17 @@ fn history(
     sector: Option<SectorId>,
     over: Span,
 ) -> Result<Output> {
-    let of = match (agent, sector) {
-        (Some(agent), _) => format!("agent={}", agent.0),
-        (None, sector) => format!("sector={}", or_dash(sector.map(|sector| sector.0))),
-    };
     let resolution = match over {
         Span::Hour => "hour",
         Span::Day => "day",
         Span::Week => "week",
     };
-    let path = format!("/v1/mesh/history?{of}&resolution={resolution}");
-    let history: HistoryAnswer = session.client()?.get(&path)?;
+    let query = HistoryParams {
+        agent,
+        sector,
+        resolution: Some(resolution.to_owned()),
+    };
+    let history = session.client()?.call(routes::MESH_HISTORY.query(&query))?;
     let mut out = Output::new(&history);
     out.line(format!(
         "impedance: now {}, last hour {}, last day {}, last week {}; change from the last day {}",

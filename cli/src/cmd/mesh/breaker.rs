@@ -5,6 +5,7 @@ use std::fmt::Display;
 use anyhow::Result;
 use clap::{Args, Subcommand};
 use mesh30k_api::health::{BreakerRow, HealthReport};
+use mesh30k_api::routes;
 use mesh30k_ledger::types::{Scope, TimeMs};
 use mesh30k_membership_core::health::{BreakerCommand, MAX_OPEN_MS};
 
@@ -58,7 +59,7 @@ pub(crate) struct BreakerArgs {
 impl Breaker {
     pub(crate) fn run(self, session: &Session) -> Result<Output> {
         let report = match self {
-            Self::List => session.client()?.health()?,
+            Self::List => session.client()?.call(routes::HEALTH)?,
             Self::Open { order, duration } => order.give(session, duration.ms)?,
             Self::Close(order) => order.give(session, 0)?,
         };
@@ -77,7 +78,7 @@ impl BreakerArgs {
             reason: self.reason,
             open_for_ms,
         })?;
-        Ok(wallet.client().send_breaker_command(&order)?)
+        Ok(wallet.client().call(routes::COMMAND_BREAKER.with(&order))?)
     }
 }
 

@@ -2,8 +2,9 @@
 
 use anyhow::{Result, anyhow, bail};
 use clap::{Subcommand, ValueEnum};
-use mesh30k_api::conflicts::{ConflictChain, ConflictList, ConflictRow};
-use mesh30k_ledger::types::Hash;
+use mesh30k_api::conflicts::{ConflictList, ConflictLogParams, ConflictParams, ConflictRow};
+use mesh30k_api::routes;
+use mesh30k_ledger::types::{AgentId, Hash, SectorId};
 use mesh30k_membership_core::conflict::{
     ConflictDecision, ConflictId, ConflictRecord, Decider, Finding, Observation, RECORDS_KEPT,
     ResolveCommand, URGENT, verify_chain,
@@ -91,18 +92,16 @@ impl Conflict {
                     (false, true) => "no conflict is logged",
                     (false, false) => "no open conflicts and no agents in quarantine",
                 };
-                let sector = sector
-                    .map(|sector| format!("&sector={sector}"))
-                    .unwrap_or_default();
-                let agent = agent
-                    .map(|agent| format!("&agent={agent}"))
-                    .unwrap_or_default();
-                let path = format!("/v1/conflicts?all={all}&limit={limit}{sector}{agent}");
-                list(session, &session.client()?.get(&path)?, if_none)
+                let query = ConflictParams {
+                    all: Some(all),
+                    sector: sector.map(SectorId),
+                    agent: agent.map(AgentId),
+                    limit: Some(limit),
+                };
+                let conflicts = session.client()?.call(routes::CONFLICTS.query(&query))?;
+                list(session, &conflicts, if_none)
             }
-            Self::Show { id } => Ok(show(
-                &session.client()?.get(&format!("/v1/conflicts/{id}"))?,
-            )),
+            Self::Show { id } => Ok(show(&session.client()?.call(routes::CONFLICT.at(&id))?)),
             Self::Resolve {
                 id,
                 decision,
@@ -121,7 +120,9 @@ impl Conflict {
                     reason,
                 })?;
                 Ok(show(
-                    &wallet.client().post("/v1/conflicts/resolutions", &order)?,
+                    &wallet
+                        .client()
+                        .call(routes::RESOLVE_CONFLICT.with(&order))?,
                 ))
             }
             Self::Verify { sector } => verify(session, sector),
@@ -298,7 +299,10 @@ fn finding(finding: &Finding, observation: &Observation) -> String {
 fn verify(session: &Session, sector: u32) -> Result<Output> {
     let client = session.client()?;
     let page = |after: u64| {
-        client.get::<ConflictChain>(&format!("/v1/conflicts/log?sector={sector}&after={after}"))
+        client.call(routes::CONFLICT_LOG.query(&ConflictLogParams {
+            sector: SectorId(sector),
+            after: Some(after),
+        }))
     };
     let mut chain = page(0)?;
     while let Some(last) = chain.records.last() {

@@ -7,6 +7,7 @@ use anyhow::{Context as _, Result, bail};
 use clap::Subcommand;
 use mesh30k_api::members::{MemberList, MemberRow, ledger_outage};
 use mesh30k_api::pool::PoolUsage;
+use mesh30k_api::routes;
 use mesh30k_api::status::Status;
 use mesh30k_client::ClientError;
 use mesh30k_ledger::features::members::InvitedRole;
@@ -59,7 +60,11 @@ impl Member {
     pub(crate) fn run(self, session: &Session) -> Result<Output> {
         let (status, list) = list_of(session)?;
         match self {
-            Self::List => Ok(listing(&status, &list, &session.client()?.get("/v1/pool"))),
+            Self::List => Ok(listing(
+                &status,
+                &list,
+                &session.client()?.call(routes::POOL),
+            )),
             Self::Remove { member } => remove(session, &list.members, &member),
         }
     }
@@ -76,7 +81,7 @@ pub(crate) fn list_of(session: &Session) -> Result<(Status, MemberList)> {
             status.chain
         )));
     }
-    Ok((status, client.get("/v1/members")?))
+    Ok((status, client.call(routes::MEMBERS)?))
 }
 
 /// Fails at once if a transaction could not become final, instead of letting it time out.
@@ -204,7 +209,7 @@ fn remove(session: &Session, members: &[MemberRow], text: &str) -> Result<Output
     }
     // A node that removes itself is disconnected and stops, possibly before it can confirm the
     // transaction.
-    let is_gone = || match client.get::<MemberList>("/v1/members") {
+    let is_gone = || match client.call(routes::MEMBERS) {
         Ok(list) => list.members.iter().all(|member| member.node != node),
         Err(error) => member.is_self && matches!(error, ClientError::Unreachable { .. }),
     };
@@ -256,7 +261,7 @@ fn await_confirmations(session: &Session) -> Result<Vec<MemberRow>> {
     let client = session.client()?;
     let began = monotonic();
     loop {
-        let list = client.get::<MemberList>("/v1/members");
+        let list = client.call(routes::MEMBERS);
         let MemberList {
             mut members,
             unconfirmed,

@@ -2,9 +2,10 @@
 
 use anyhow::Result;
 use clap::{Args, ValueEnum};
-use mesh30k_api::report::{SliPeriod, SliReport, SliRow};
+use mesh30k_api::report::{SliParams, SliPeriod, SliRow};
+use mesh30k_api::routes;
 use mesh30k_ledger::types::SectorId;
-use mesh30k_membership_core::sli::Sli;
+use mesh30k_membership_core::sli::{Granularity, Sli};
 use mesh30k_terminal::grouped;
 
 use crate::render::Output;
@@ -33,12 +34,14 @@ enum By {
 impl Report {
     pub(crate) fn run(self, session: &Session) -> Result<Output> {
         let (by, span) = match self.by {
-            By::Hour => ("hour", "24 hours"),
-            By::Day => ("day", "30 days"),
+            By::Hour => (Granularity::Hour, "24 hours"),
+            By::Day => (Granularity::Day, "30 days"),
         };
-        let mut path = format!("/v1/report?by={by}");
-        path.extend(self.sector.map(|sector| format!("&sector={sector}")));
-        let report: SliReport = session.client()?.get(&path)?;
+        let query = SliParams {
+            by,
+            sector: self.sector,
+        };
+        let report = session.client()?.call(routes::REPORT.query(&query))?;
         let mut out = Output::new(&report);
         let scope = match self.sector {
             Some(sector) => format!("Sector {sector}"),

@@ -6,6 +6,7 @@ use std::path::Path;
 use anyhow::{Context as _, Result, bail, ensure};
 use clap::Args;
 use mesh30k_api::blobs::BlobPin;
+use mesh30k_api::routes;
 use mesh30k_client::ApiClient;
 use mesh30k_ledger::features::market::{Content, Item, ListingTerms};
 use mesh30k_ledger::operation::{Operation, Publish};
@@ -461,7 +462,7 @@ fn sha256_of(node: &ApiClient, blob: BlobRef) -> Result<String> {
 fn stored_header(node: &ApiClient, blobs: &FileSet<BlobRef>) -> Result<Header> {
     combine(blobs.try_map(|blob| {
         let content = node
-            .get_stream(&format!("/v1/blobs/{}/content", blob.hash))?
+            .call_stream(routes::BLOB_CONTENT.at(&blob.hash))?
             .context("the file is empty")?;
         anyhow::Ok((
             format!("blob {}", blob.hash.short()),

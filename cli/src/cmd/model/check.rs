@@ -6,6 +6,7 @@ use std::path::PathBuf;
 
 use anyhow::{Context as _, Result, anyhow, bail, ensure};
 use clap::Args;
+use mesh30k_api::routes;
 use mesh30k_api::scores::{QUESTIONS_MAX, Score, ScoreRequest, ScoreRow};
 use mesh30k_api::sources::{Duty, EMPTY_ANSWER, Outcome, Source, SourceState};
 use mesh30k_client::ClientError;
@@ -86,7 +87,7 @@ impl CheckArgs {
         let questions = digest(&exercises, max_tokens);
         let pool = Pool::connect(session, &self.request)?;
         let models = self.models(&pool, set)?;
-        let earlier: Vec<ScoreRow> = pool.client.get("/v1/model-scores")?;
+        let earlier = pool.client.call(routes::MODEL_SCORES)?;
         if earlier
             .iter()
             .any(|row| row.score.set == set && row.score.questions != questions)
@@ -106,7 +107,10 @@ impl CheckArgs {
                         score: tally.into_score(set, questions, model),
                         is_baseline: self.baseline,
                     };
-                    rows.push(pool.client.post("/v1/model-scores", &request)?);
+                    rows.push(
+                        pool.client
+                            .call(routes::RECORD_MODEL_SCORE.with(&request))?,
+                    );
                 }
                 Err(error) => failures.push(error.context(format!("{model} has no score"))),
             }

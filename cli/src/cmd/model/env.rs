@@ -4,7 +4,8 @@ use std::cmp::Reverse;
 
 use anyhow::{Result, bail, ensure};
 use clap::Args;
-use mesh30k_api::tokens::{RevokeAnswer, TokenAnswer, TokenRequest, TokenRow};
+use mesh30k_api::routes;
+use mesh30k_api::tokens::{TokenRequest, TokenRow};
 use mesh30k_client::ApiClient;
 use mesh30k_ledger::types::Uftns;
 use mesh30k_tasks_core::models::{ModelKind, is_virtual, virtual_model};
@@ -55,7 +56,7 @@ impl EnvArgs {
             self.model.is_some() || node.status()?.kind.trusts_reports(),
             UsageError(advice.to_owned())
         );
-        let listed: ModelList = node.get("/openai/v1/models")?;
+        let listed: ModelList = serde_json::from_value(node.call(routes::OPENAI_MODELS)?)?;
         let ListedModel {
             id: model,
             max_model_len: context_tokens,
@@ -73,7 +74,7 @@ impl EnvArgs {
         }
         let name: AgentName = format!("env-{}", self.client.name()).parse()?;
         let previous = node
-            .get::<Vec<TokenRow>>("/v1/tokens")?
+            .call(routes::TOKENS)?
             .into_iter()
             .find(|row| row.name == name);
         let left = previous.map(|row| Uftns(row.limit_uftns.0.saturating_sub(row.spent_uftns.0)));
@@ -176,9 +177,9 @@ fn replace_token(
             "the token {name} has job rights; remove it with `mesh30k node token revoke {name}`"
         );
         ensure!(jobs.is_none(), UsageError(advice));
-        node.post::<_, RevokeAnswer>(&format!("/v1/tokens/{name}/revoke"), &())?;
+        node.call(routes::REVOKE_TOKEN.at(&name))?;
     }
-    Ok(node.post::<_, TokenAnswer>("/v1/tokens", &request)?.token)
+    Ok(node.call(routes::CREATE_TOKEN.with(&request))?.token)
 }
 
 #[cfg(test)]

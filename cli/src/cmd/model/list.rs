@@ -3,8 +3,9 @@
 //! The dashboard's Models page shows the same list in the same words.
 
 use anyhow::Result;
-use mesh30k_api::model_list::{ModelEntry, ScoreSummary};
+use mesh30k_api::model_list::{ModelEntry, ModelListParams, ScoreSummary};
 use mesh30k_api::models::{ModelRow, ModelState};
+use mesh30k_api::routes;
 use mesh30k_ledger::types::Uftns;
 use mesh30k_models::files::ModelListing;
 use mesh30k_terminal::{count, grouped, percent};
@@ -31,7 +32,9 @@ const STATES: [(ModelState, &str); 7] = [
 pub(super) fn run(session: &Session, words: &[String]) -> Result<Output> {
     let node = session.client()?;
     let words = words.join(" ").to_lowercase();
-    let list = node.model_list(&words)?;
+    let list = node.call(routes::MODEL_LIST.query(&ModelListParams {
+        words: words.clone(),
+    }))?;
     let mut out = Output::new(&list.models);
     if list.omitted_files > 0 {
         out.note(format_args!(

@@ -2,7 +2,7 @@
 //! its files.
 
 use anyhow::{Result, bail};
-use mesh30k_api::members::MemberList;
+use mesh30k_api::routes;
 use mesh30k_client::ApiClient;
 use mesh30k_ledger::operation::{Operation, Unlist};
 use mesh30k_models::files::{ModelListing, valid_name};
@@ -60,7 +60,7 @@ pub(super) fn check_may_close(
     let publisher = session.names().of(&model.seller);
     let may = if node.status()?.kind.is_membership_closed() {
         if node
-            .get::<MemberList>("/v1/members")?
+            .call(routes::MEMBERS)?
             .members
             .iter()
             .any(|member| member.account == account && member.is_operator)

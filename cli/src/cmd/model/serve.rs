@@ -4,7 +4,8 @@ use std::collections::BTreeMap;
 
 use anyhow::{Context as _, Result, bail, ensure};
 use clap::Args;
-use mesh30k_api::models::ServedModelRow;
+use mesh30k_api::models::{ServedModelRow, agent_name_of};
+use mesh30k_api::routes;
 use mesh30k_api::work::Accepted;
 use mesh30k_client::ApiClient;
 use mesh30k_ledger::types::{SpanMs, Uftns};
@@ -13,7 +14,7 @@ use mesh30k_models::serving::{Llama, MODELS_MAX, Scope, Service, Settings, check
 use mesh30k_tasks_core::attached::{AllowList, Allowed};
 use serde_json::json;
 
-use super::settings::{NodeSettings, await_listed, checked_arguments, route, run_trial};
+use super::settings::{NodeSettings, await_listed, checked_arguments, run_trial};
 use super::stored;
 use crate::cmd::agent::{MODEL_SLOTS, TIMEOUT_S, TIMEOUT_S_MAX, default_price};
 use crate::exit::{RefusedError, UsageError};
@@ -184,8 +185,8 @@ fn confirm(
         }
     }
     for model in named {
-        let path = route(&model.name, "fetch")?;
-        let fetch = || node.post_without_timeout::<_, Accepted>(&path, &());
+        let name = agent_name_of(&model.name)?;
+        let fetch = || node.call_without_timeout(routes::FETCH_MODEL.at(&name));
         stored::with_progress(node, model.blob.hash, model.size_bytes, fetch)?;
         note(format_args!(
             "{} is on this node (licence: {}).",

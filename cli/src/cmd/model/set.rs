@@ -2,7 +2,8 @@
 
 use anyhow::{Context as _, Result, bail, ensure};
 use clap::{Args, value_parser};
-use mesh30k_api::models::{ModelKind, ModelRow};
+use mesh30k_api::models::{ModelKind, ModelParams};
+use mesh30k_api::routes;
 use mesh30k_client::ApiClient;
 use mesh30k_ledger::types::Hash;
 use mesh30k_models::files::valid_name;
@@ -138,7 +139,7 @@ impl SetArgs {
 /// llama.cpp limits the context to that of the model's training.
 fn warn_of_smaller_context(node: &ApiClient, name: &str, wanted_tokens: Option<u32>) -> Result<()> {
     let here = node.status()?.node;
-    let servers: Vec<ModelRow> = node.get("/v1/model-servers?all=true")?;
+    let servers = node.call(routes::MODEL_SERVERS.query(&ModelParams { all: true }))?;
     let own = servers
         .into_iter()
         .find(|row| Some(row.host) == here && row.model.id == name);

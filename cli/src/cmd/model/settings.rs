@@ -4,8 +4,9 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use anyhow::{Context as _, Result};
-use mesh30k_api::agents::{AttachedRow, TrialAnswer, TrialRequest};
+use mesh30k_api::agents::TrialRequest;
 use mesh30k_api::models::{ServedModelRow, agent_name_of};
+use mesh30k_api::routes;
 use mesh30k_client::ApiClient;
 use mesh30k_models::serving::{Scope, Settings, check_arguments};
 use mesh30k_terminal::millis;
@@ -71,15 +72,7 @@ impl NodeSettings {
 
 /// Each new model may need a transaction.
 fn reload(node: &ApiClient) -> Result<Vec<ServedModelRow>> {
-    Ok(node.post_without_timeout("/v1/served-models/reload", &())?)
-}
-
-/// Returns the route of a served model, for an `action` such as `log`.
-pub(super) fn route(model: &str, action: &str) -> Result<String> {
-    Ok(format!(
-        "/v1/served-models/{}/{action}",
-        agent_name_of(model)?
-    ))
+    Ok(node.call_without_timeout(routes::RELOAD_MODELS)?)
 }
 
 /// Checks an owner's arguments for `llama-server`, and returns those to pass on.
@@ -97,7 +90,7 @@ pub(super) fn checked_arguments(mut arguments: Vec<String>, scope: Scope) -> Res
 
 /// Waits until other nodes can find a served model.
 pub(super) fn await_listed(node: &ApiClient, model: &str) -> Result<()> {
-    let row: AttachedRow = node.get(&format!("/v1/agents/{}", agent_name_of(model)?))?;
+    let row = node.call(routes::AGENT.at(&agent_name_of(model)?))?;
     wait_listed(node, &row).map(drop)
 }
 
@@ -107,10 +100,7 @@ pub(super) fn run_trial(node: &ApiClient, model: &str) -> Result<()> {
     let request = TrialRequest {
         input: b"Say hello in five words.".to_vec(),
     };
-    let answer = node.post::<_, TrialAnswer>(
-        &format!("/v1/agents/{}/trial", agent_name_of(model)?),
-        &request,
-    );
+    let answer = node.call(routes::TRY_AGENT.at(&agent_name_of(model)?).with(&request));
     let answer = answer.with_context(|| {
         format!(
             "the trial of {model} failed (see `mesh30k model logs {model}`, or skip it with \

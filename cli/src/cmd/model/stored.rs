@@ -7,6 +7,7 @@ use std::time::Duration;
 use anyhow::{Context as _, Result, ensure};
 use mesh30k_api::blobs::FetchProgress;
 use mesh30k_api::market::ListingsQuery;
+use mesh30k_api::routes;
 use mesh30k_client::ApiClient;
 use mesh30k_ledger::types::{AccountId, Hash, NetworkKind};
 use mesh30k_models::files::{FileSet, LISTING_BYTES_MAX, ModelListing, check_quota};
@@ -32,7 +33,7 @@ pub(super) fn search(
         seller,
         ..ListingsQuery::default()
     };
-    let page = node.listings(&query)?;
+    let page = node.call(routes::LISTINGS.query(&query))?;
     if page.matches > page.rows.len() {
         note(format_args!(
             "Only {} of {} matching model files were read.",
@@ -82,7 +83,7 @@ pub(super) fn orphans(node: &ApiClient, words: &str) -> Result<Vec<ModelListing>
         ..ListingsQuery::default()
     };
     let rows = node
-        .listings(&query)?
+        .call(routes::LISTINGS.query(&query))?
         .rows
         .into_iter()
         .filter(|row| row.available == 0);
@@ -132,14 +133,15 @@ pub(super) fn with_progress<T>(
     size_bytes: u64,
     fetch: impl FnOnce() -> T,
 ) -> T {
-    let path = format!("/v1/blobs/{hash}/fetch");
     let mut progress = Progress::of_bytes(0, size_bytes);
     thread::scope(|scope| {
         let (_fetching, ended) = sync_channel::<()>(0);
         scope.spawn(move || {
             while ended.recv_timeout(PROGRESS_INTERVAL) == Err(RecvTimeoutError::Timeout) {
                 // The fetch itself reports a node that fails.
-                if let Ok(FetchProgress { received_bytes }) = node.get(&path) {
+                if let Ok(FetchProgress { received_bytes }) =
+                    node.call(routes::FETCH_PROGRESS.at(&hash))
+                {
                     progress.show(received_bytes);
                 }
             }

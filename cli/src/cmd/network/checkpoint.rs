@@ -1,6 +1,7 @@
 //! Fetches and confirms trusted checkpoints using the operator's own node.
 
 use anyhow::{Context as _, Result};
+use mesh30k_api::routes;
 use mesh30k_chain::member_recovery::Branch;
 use mesh30k_client::ApiClient;
 use mesh30k_config::checkpoint_of;
@@ -51,8 +52,7 @@ pub(super) fn confirm(session: &Session, genesis: &Genesis, checkpoint: &Checkpo
 
 /// Returns a verified proof of the operators after the latest final block.
 pub(super) fn operators_proof(client: &ApiClient, genesis: &Genesis) -> Result<StateReceipt> {
-    let receipt: StateReceipt =
-        client.get(&format!("/v1/proofs/keys/{}", hex::encode(OPERATORS_KEY)))?;
+    let receipt = client.call(routes::KEY_PROOF.at(&hex::encode(OPERATORS_KEY)))?;
     receipt.verify_operators(genesis).context(
         "the node belongs to a different network; select one of this network's nodes with --api",
     )?;

@@ -10,6 +10,7 @@ use std::path::PathBuf;
 use anyhow::{Context as _, Result, ensure};
 use clap::Args;
 use mesh30k_api::proposals::{ProposalPage, ProposalsQuery};
+use mesh30k_api::routes;
 use mesh30k_api::status::Status;
 use mesh30k_client::ApiClient;
 use mesh30k_config::NetworkFile;
@@ -118,7 +119,7 @@ pub(super) fn files(
             .iter()
             .map(|seat| seat.node)
             .collect(),
-        report: client.get("/v1/report")?,
+        report: client.call(routes::REPORT)?,
         proposals: proposals(client)?,
     };
     let style = [
@@ -141,9 +142,9 @@ fn proposals(client: &ApiClient) -> Result<ProposalPage> {
         limit: Some(PROPOSALS_SHOWN),
         ..ProposalsQuery::default()
     };
-    let unsettled = client.proposals(&query(true))?;
+    let unsettled = client.call(routes::PROPOSALS.query(&query(true)))?;
     Ok(if unsettled.proposals.is_empty() {
-        client.proposals(&query(false))?
+        client.call(routes::PROPOSALS.query(&query(false)))?
     } else {
         unsettled
     })

@@ -12,6 +12,7 @@ use std::time::Duration;
 
 use anyhow::{Context as _, Result, ensure};
 use mesh30k_api::proposals::{ProposalDetail, ProposalsQuery};
+use mesh30k_api::routes;
 use mesh30k_client::wallet::{Wallet, WalletError};
 use mesh30k_client::{ApiClient, ClientError};
 use mesh30k_config::{Config, NetworkFile, bind};
@@ -262,7 +263,7 @@ impl Publisher {
         let saved = NetworkFile::read(&path)?;
         saved.check_successor_of(&self.network)?;
         self.publish(saved);
-        let operators: Operators = self.client.get("/v1/operators")?;
+        let operators = self.client.call(routes::OPERATORS)?;
         for Mirror { file, .. } in mirrors {
             if should_adopt(file, &self.network, &operators) {
                 replace(&path, &file.to_json())?;
@@ -349,10 +350,10 @@ impl Publisher {
         let first = match self.next_proposal {
             Some(next) => next,
             None => {
-                let newest = self.client.proposals(&ProposalsQuery {
+                let newest = self.client.call(routes::PROPOSALS.query(&ProposalsQuery {
                     limit: Some(1),
                     ..ProposalsQuery::default()
-                })?;
+                }))?;
                 newest
                     .proposals
                     .first()

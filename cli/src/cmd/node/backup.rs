@@ -16,7 +16,8 @@ use std::os::unix::fs::PermissionsExt as _;
 use std::path::Path;
 
 use anyhow::{Context as _, Result};
-use mesh30k_api::members::{MemberList, MemberRow};
+use mesh30k_api::members::MemberRow;
+use mesh30k_api::routes;
 use mesh30k_chain::account_of;
 use mesh30k_chain::database::LedgerImage;
 use mesh30k_config::datadir::{self, GENESIS_FILE, LEDGER_COPY_FILE};
@@ -179,7 +180,7 @@ fn take_image(dir: &Path, parent: &Path) -> Result<(TempDir, LedgerImage)> {
 /// Asks the node for the members of its mesh. Returns an empty list if the node is stopped.
 fn members(config: &Config) -> Vec<MemberRow> {
     let list = datadir::holder(&config.node.data_dir)
-        .and_then(|_| client(config).get::<MemberList>("/v1/members").ok());
+        .and_then(|_| client(config).call(routes::MEMBERS).ok());
     list.unwrap_or_default().members
 }
 

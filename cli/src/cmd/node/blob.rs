@@ -5,7 +5,8 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, Result, ensure};
 use clap::{Args, Subcommand};
-use mesh30k_api::blobs::{BlobEviction, BlobPin, BlobRow, EvictedBlobs, MODEL_COPIES, NodeBlobs};
+use mesh30k_api::blobs::{BlobEviction, BlobPin, BlobRow, MODEL_COPIES, NodeBlobs};
+use mesh30k_api::routes;
 use mesh30k_client::ApiClient;
 use mesh30k_files::Access;
 use mesh30k_ledger::types::NodeId;
@@ -339,7 +340,7 @@ fn list(session: &Session, node: &ApiClient, all: bool) -> Result<Output> {
 }
 
 fn evict(node: &ApiClient, from: NodeId) -> Result<Output> {
-    let evicted: EvictedBlobs = node.post("/v1/blob-evictions", &BlobEviction { node: from })?;
+    let evicted = node.call(routes::EVICT_BLOBS.with(&BlobEviction { node: from }))?;
     let mut out = Output::new(&evicted).with_line(format!("freed {}", size(evicted.freed_bytes)));
     if evicted.in_use_bytes > 0 {
         out.note(format_args!(

@@ -4,7 +4,8 @@ use std::path::{self, PathBuf};
 
 use anyhow::{Context as _, Result};
 use clap::Subcommand;
-use mesh30k_api::data_sets::{DataSearch, DataSet, MemberData};
+use mesh30k_api::data_sets::{DataSearch, DataSet};
+use mesh30k_api::routes;
 use mesh30k_client::ClientError;
 use mesh30k_types::host_dir::DirName;
 use serde_json::json;
@@ -46,7 +47,7 @@ impl Data {
                 let added = session
                     .client()?
                     .as_owner()?
-                    .post_without_timeout("/v1/data-sets", &wanted);
+                    .call_without_timeout(routes::ADD_DATA_SET.with(&wanted));
                 let added: DataSet =
                     added.with_context(|| format!("cannot offer {}", dir.display()))?;
                 let mut out = Output::new(&added).with_line(format!(
@@ -62,10 +63,10 @@ impl Data {
             }
             Self::List => list(session),
             Self::Remove { name } => {
-                let removed: DataSet = session
+                let removed = session
                     .client()?
                     .as_owner()?
-                    .post(&format!("/v1/data-sets/{name}/remove"), &())?;
+                    .call(routes::REMOVE_DATA_SET.at(&name))?;
                 Ok(Output::new(&removed).with_line(format!("removed {name}")))
             }
         }
@@ -74,8 +75,8 @@ impl Data {
 
 fn list(session: &Session) -> Result<Output> {
     let node = session.client()?.as_owner()?;
-    let members: Vec<MemberData> = node.post("/v1/data-sets/search", &DataSearch::default())?;
-    let own: Vec<DataSet> = match node.get("/v1/data-sets") {
+    let members = node.call(routes::SEARCH_DATA_SETS.with(&DataSearch::default()))?;
+    let own: Vec<DataSet> = match node.call(routes::DATA_SETS) {
         // Only the owner sees the directories.
         Err(ClientError::Refused(problem)) if matches!(problem.status, 401 | 403) => Vec::new(),
         own => own?,

@@ -5,7 +5,8 @@ use std::time::Duration;
 
 use anyhow::{Context as _, Result, anyhow, ensure};
 use clap::{Args, Subcommand};
-use mesh30k_api::jobs::{JobList, JobRow, JobState, StopJobs, StoppedJobs};
+use mesh30k_api::jobs::{JobList, JobRow, JobState, StopJobs};
+use mesh30k_api::routes;
 use mesh30k_client::ApiClient;
 use mesh30k_ledger::types::SpanMs;
 use mesh30k_tasks_core::preemption::BAN_MS;
@@ -69,12 +70,12 @@ impl Jobs {
 impl Drain {
     pub(super) fn run(self, session: &Session) -> Result<Output> {
         let node = session.client()?.as_owner()?;
-        let mut list: JobList = node.post("/v1/jobs/drain", &())?;
+        let mut list = node.call(routes::DRAIN_JOBS)?;
         let mut shown = None;
         while self.wait && !list.is_drained {
             std::thread::sleep(POLL_EVERY);
             list = node
-                .get("/v1/jobs")
+                .call(routes::JOBS)
                 .context("waiting for the drain, which continues after a restart")?;
             ensure!(
                 list.is_draining,
@@ -95,7 +96,7 @@ impl Drain {
 }
 
 pub(super) fn resume(session: &Session) -> Result<Output> {
-    let list: JobList = session.client()?.as_owner()?.post("/v1/jobs/resume", &())?;
+    let list = session.client()?.as_owner()?.call(routes::RESUME_JOBS)?;
     Ok(Output::new(&list).with_line("resumed: the node is not draining"))
 }
 
@@ -126,7 +127,7 @@ pub(super) fn warn_of_interruption(list: &JobList) {
 }
 
 fn list(session: &Session, node: &ApiClient) -> Result<Output> {
-    let list: JobList = node.get("/v1/jobs")?;
+    let list = node.call(routes::JOBS)?;
     let mut out = Output::new(&list);
     out.table(
         &HEADINGS,
@@ -142,7 +143,7 @@ fn list(session: &Session, node: &ApiClient) -> Result<Output> {
 }
 
 fn stop(session: &Session, node: &ApiClient, ids: Vec<u64>) -> Result<Output> {
-    let answer: StoppedJobs = node.post("/v1/jobs/stop", &StopJobs { ids })?;
+    let answer = node.call(routes::STOP_JOBS.with(&StopJobs { ids }))?;
     let mut out = Output::new(&answer);
     for job in &answer.stopped {
         out.line(format!(

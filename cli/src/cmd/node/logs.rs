@@ -3,6 +3,7 @@
 use anyhow::Result;
 use clap::Args;
 use mesh30k_api::event_log::Change;
+use mesh30k_api::routes;
 
 use crate::output::from_now;
 use crate::render::Output;
@@ -19,7 +20,7 @@ pub(crate) struct Logs {
 
 impl Logs {
     pub(crate) fn run(self, session: &Session) -> Result<Output> {
-        let mut changes = session.client()?.event_log()?;
+        let mut changes = session.client()?.call(routes::EVENT_LOG)?;
         changes.truncate(self.limit.into());
         let mut out = Output::new(&changes);
         let now = session.now()?;

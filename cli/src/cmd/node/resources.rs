@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use anyhow::Result;
 use mesh30k_api::resources::{Accelerator, Battery, OwnerLimits, Readings, Resources};
+use mesh30k_api::routes;
 use mesh30k_resources::Monitor;
 use mesh30k_runtime::clock::monotonic;
 
@@ -24,7 +25,7 @@ pub(super) fn show(session: &Session, config: Option<&Path>) -> Result<Output> {
         measure(config)?
     } else {
         match session.client() {
-            Ok(client) => client.get("/v1/resources")?,
+            Ok(client) => client.call(routes::RESOURCES)?,
             Err(error) if session.uses_other_node() => return Err(error),
             Err(_) => {
                 note("No node is running; this is what a node on this machine would offer.");

@@ -4,10 +4,9 @@
 use anyhow::{Result, ensure};
 use clap::Subcommand;
 use mesh30k_api::blobs::BlobRefs;
+use mesh30k_api::routes;
 use mesh30k_api::tasks::Prefer;
-use mesh30k_api::tokens::{
-    CallSettings, JobRights, RevokeAnswer, TokenAnswer, TokenRequest, TokenRow,
-};
+use mesh30k_api::tokens::{CallSettings, JobRights, TokenAnswer, TokenRequest, TokenRow};
 use mesh30k_client::ApiClient;
 use mesh30k_ledger::types::{Purpose, Uftns};
 use mesh30k_terminal::count;
@@ -159,7 +158,7 @@ fn add(session: &Session, owner: &ApiClient, request: TokenRequest) -> Result<Ou
     if let Some(purpose) = model_calls.purpose {
         note_unattested(owner, None, purpose)?;
     }
-    let answer: TokenAnswer = owner.post("/v1/tokens", &request)?;
+    let answer = owner.call(routes::CREATE_TOKEN.with(&request))?;
     let mut out = Output::new(&answer);
     if let Some(member) = name.member() {
         let member = session.node_label(member);
@@ -206,7 +205,7 @@ fn save(session: &Session, url: &str) -> Result<Output> {
     let token = SavedToken::ask(url)?;
     let client = token.client()?;
     // An empty upload changes nothing, and needs the same rights as a task.
-    client.post::<_, BlobRefs>("/v1/blob-uploads", &BlobRefs { blobs: Vec::new() })?;
+    client.call(routes::PREPARE_UPLOAD.with(&BlobRefs { blobs: Vec::new() }))?;
     let path = token.save()?;
     let api = client.base();
     let mut out = Output::new(&serde_json::json!({ "api": api, "file": path.to_string_lossy() }));
@@ -222,7 +221,7 @@ fn save(session: &Session, url: &str) -> Result<Output> {
 }
 
 fn list(session: &Session, owner: &ApiClient) -> Result<Output> {
-    let rows: Vec<TokenRow> = owner.get("/v1/tokens")?;
+    let rows = owner.call(routes::TOKENS)?;
     let mut out = Output::new(&rows);
     let cells = |row: &TokenRow| {
         let jobs = match row.jobs {
@@ -255,7 +254,7 @@ fn list(session: &Session, owner: &ApiClient) -> Result<Output> {
 
 fn revoke(session: &Session, owner: &ApiClient, name: AgentName) -> Result<Output> {
     let is_token = owner
-        .get::<Vec<TokenRow>>("/v1/tokens")?
+        .call(routes::TOKENS)?
         .iter()
         .any(|row| row.name == name);
     // The node reports a name that is neither a token nor a member.
@@ -264,7 +263,7 @@ fn revoke(session: &Session, owner: &ApiClient, name: AgentName) -> Result<Outpu
     } else {
         name_of_member(session, name).unwrap_or(name)
     };
-    let answer: RevokeAnswer = owner.post(&format!("/v1/tokens/{name}/revoke"), &())?;
+    let answer = owner.call(routes::REVOKE_TOKEN.at(&name))?;
     let mut out =
         Output::new(&answer).with_line(format!("{} is revoked", session.token_label(name)));
     let tasks = match answer.unfinished_tasks {

@@ -1,6 +1,7 @@
 //! `plan actions`: the vocabulary of plans.
 
 use anyhow::Result;
+use mesh30k_api::routes;
 use mesh30k_plans_core::action::Action;
 use mesh30k_plans_core::catalog::Catalog;
 
@@ -12,7 +13,7 @@ use crate::session::Session;
 
 pub(super) fn run(session: &Session, name: Option<&str>) -> Result<Output> {
     let catalog = match session.home_client() {
-        Ok(client) => client.get("/v1/plans/catalog")?,
+        Ok(client) => client.call(routes::PLAN_CATALOG)?,
         Err(_) => {
             note("No node is reachable, so only the built-in actions are known.");
             Catalog::offline()

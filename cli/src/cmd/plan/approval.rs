@@ -5,9 +5,10 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Result, bail, ensure};
 use clap::Args;
+use mesh30k_api::routes;
 use mesh30k_client::ApiClient;
 use mesh30k_ledger::types::Uftns;
-use mesh30k_plans_core::api::{ApproveRequest, PlanDetail, PlanRow, StartAnswer, StartRequest};
+use mesh30k_plans_core::api::{ApproveRequest, PlanDetail, PlanRow, StartRequest};
 use mesh30k_plans_core::parameter::bind;
 use mesh30k_plans_core::schedule;
 
@@ -139,7 +140,7 @@ impl Approve {
         );
         Ok(session
             .home_node()?
-            .get(&format!("/v1/plans/{}", target.to_ascii_lowercase()))?)
+            .call(routes::PLAN.at(&target.to_ascii_lowercase()))?)
     }
 
     /// Shows the report, and approves the plan if the owner agrees or has passed `--yes`. `verbs`
@@ -179,7 +180,7 @@ impl Approve {
             budget_uftns: self.budget,
             valid_ms: self.expires.map(|span| span.ms),
         };
-        Ok(client.post(&format!("/v1/plans/{}/approve", plan.hash), &request)?)
+        Ok(client.call(routes::APPROVE_PLAN.at(&plan.hash).with(&request))?)
     }
 
     /// Returns whether the plan may already run on the terms that the options ask for.
@@ -233,11 +234,11 @@ fn similar_file(target: &str) -> Option<PathBuf> {
 /// folder.
 fn changes(client: &ApiClient, new: &PlanDetail) -> Option<String> {
     let plan = Some(&new.plan).filter(|plan| plan.approval.is_none())?;
-    let rows: Vec<PlanRow> = client.get("/v1/plans").ok()?;
+    let rows = client.call(routes::PLANS).ok()?;
     let row = rows
         .iter()
         .find(|it| it.approval.is_some() && it.name == plan.name && it.folder == plan.folder)?;
-    let old: PlanDetail = client.get(&format!("/v1/plans/{}", row.hash)).ok()?;
+    let old = client.call(routes::PLAN.at(&row.hash)).ok()?;
     let mut changed = Vec::new();
     if old.source != new.source {
         changed.push("the source".to_owned());
@@ -274,10 +275,10 @@ impl Start {
             };
             terms.approve(&client, &detail, verbs)?;
         }
-        let path = format!("/v1/plans/{}/run", plan.hash);
-        let started: StartAnswer = client
-            .with_new_timeout(SNAPSHOT_TIMEOUT)
-            .post(&path, &StartRequest { arguments })?;
+        let start = routes::RUN_PLAN
+            .at(&plan.hash)
+            .with(&StartRequest { arguments });
+        let started = client.call_within(start, SNAPSHOT_TIMEOUT)?;
         let mut out = Output::new(&started);
         match &started.run {
             Some(run) if !self.detach => return Follower::new(client, run).follow(),
@@ -337,11 +338,6 @@ pub(super) fn revoke_all<'a>(
     plans: impl Iterator<Item = &'a PlanRow>,
 ) -> Result<Vec<PlanRow>> {
     plans
-        .map(|plan| {
-            Ok(client.post(
-                &format!("/v1/plans/{}/revoke", plan.hash),
-                &serde_json::json!({}),
-            )?)
-        })
+        .map(|plan| Ok(client.call(routes::REVOKE_PLAN.at(&plan.hash))?))
         .collect()
 }

@@ -9,14 +9,11 @@ use std::time::Duration;
 
 use anyhow::{Context as _, Result, bail};
 use clap::Args;
-use mesh30k_api::agents::AttachedRow;
-use mesh30k_api::models::ModelRow;
-use mesh30k_api::search::{AgentMatches, AgentSearch, DescribedRow, SEARCH_ROWS_MAX};
-use mesh30k_client::operations::search_path;
+use mesh30k_api::routes;
+use mesh30k_api::search::{AgentSearch, DescribedRow, SEARCH_ROWS_MAX};
 use mesh30k_client::{ApiClient, bypass_proxy_if_local};
 use mesh30k_ledger::types::{NodeId, Skill, Uftns};
-use mesh30k_plans_core::api::{CheckAnswer, PlanDetail, PlanRequest, RunState};
-use mesh30k_plans_core::catalog::Catalog;
+use mesh30k_plans_core::api::{PlanDetail, PlanRequest, RunState};
 use mesh30k_plans_core::draft::{
     Brief, DescribedAgent, Drafter, FailedRun, GivenFile, Next, REPAIRS_MAX, quote,
 };
@@ -123,7 +120,7 @@ impl Draft {
         note(format_args!(
             "Sending the request{history}{heads} to {recipient}."
         ));
-        let catalog: Catalog = node.client.get("/v1/plans/catalog")?;
+        let catalog = node.client.call(routes::PLAN_CATALOG)?;
         let described = described_agents(&node.client)?;
         if !described.is_empty() {
             note("The model also gets the descriptions of the agents that match the request.");
@@ -185,7 +182,7 @@ impl Draft {
             source,
             inputs,
             ..
-        } = client.get::<PlanDetail>(&format!("/v1/plans/{}", run.plan))?;
+        } = client.call(routes::PLAN.at(&run.plan))?;
         if plan.folder != folder {
             bail!(UsageError(format!(
                 "run {id} used the directory {}; draft there",
@@ -247,7 +244,9 @@ impl Checker {
         if !errors.is_empty() {
             return Ok(Err(errors));
         }
-        let detail: PlanDetail = self.client.post("/v1/plans", &self.request(source))?;
+        let detail = self
+            .client
+            .call(routes::STORE_PLAN.with(&self.request(source)))?;
         let failures: Vec<_> = detail
             .simulation
             .iter()
@@ -261,7 +260,9 @@ impl Checker {
     }
 
     fn errors(&self, source: &str) -> Result<Vec<String>> {
-        let answer: CheckAnswer = self.client.post("/v1/plans/check", &self.request(source))?;
+        let answer = self
+            .client
+            .call(routes::CHECK_PLAN.with(&self.request(source)))?;
         let texts = answer
             .errors
             .into_iter()
@@ -287,7 +288,7 @@ impl Checker {
 /// Returns the described agents of this node, and of the other members of a private mesh. On a
 /// public network, a stranger could write a description that attracts the user's files.
 fn described_agents(client: &ApiClient) -> Result<BTreeMap<String, DescribedAgent>> {
-    let own: Vec<AttachedRow> = client.get("/v1/agents")?;
+    let own = client.call(routes::AGENTS)?;
     let callable = own
         .into_iter()
         .filter(|row| row.is_present && row.takes_calls() && row.tools == 0);
@@ -300,7 +301,7 @@ fn described_agents(client: &ApiClient) -> Result<BTreeMap<String, DescribedAgen
                 skill: Some(skill),
                 n: Some(SEARCH_ROWS_MAX),
             };
-            let matches: AgentMatches = client.get(&search_path(&search))?;
+            let matches = client.call(routes::SEARCH_AGENTS.query(&search))?;
             if let count @ 1.. = matches.descriptions_unavailable {
                 note(format_args!(
                     "The node could not fetch the description of {count} of the agents."
@@ -331,7 +332,7 @@ fn described_agents(client: &ApiClient) -> Result<BTreeMap<String, DescribedAgen
 /// Says who may receive a request for `model`.
 fn recipient(session: &Session, client: &ApiClient, model: &str) -> Result<String> {
     let status = client.status()?;
-    let mut servers = client.get::<Vec<ModelRow>>("/v1/model-servers")?;
+    let mut servers = client.call(routes::MODEL_SERVERS)?;
     servers.retain(|row| row.model.may_chat());
     if model == AUTO {
         if servers.is_empty() {
@@ -380,7 +381,7 @@ fn complete(session: &Session, client: &ApiClient, body: &Value) -> Result<Strin
         .http_status_as_error(false)
         .build()
         .new_agent();
-    let request = agent.post(format!("{}/openai/v1/chat/completions", client.base()));
+    let request = agent.post(format!("{}{}", client.base(), routes::CHAT.path()));
     let response = request
         .header("authorization", format!("Bearer {}", client.token()?))
         .send_json(body);

@@ -6,8 +6,10 @@ use std::path::Path;
 use std::{env, thread};
 
 use anyhow::{Context as _, Result};
+use mesh30k_api::routes;
+use mesh30k_api::routes::{Endpoint, Raw};
+use mesh30k_api::runs::StepParams;
 use mesh30k_client::ApiClient;
-use mesh30k_client::urls::percent_encode;
 use mesh30k_ledger::types::{Hash, SpanMs};
 use mesh30k_plans_core::api::{PlanDetail, RunDetail, RunRow, RunState};
 use mesh30k_terminal::{Tone, columns, count, erase_line, prompt};
@@ -50,9 +52,8 @@ impl Follower {
 
     /// Returns once the run is done. Fails if it has failed, is paused or was cancelled.
     pub(super) fn follow(mut self) -> Result<Output> {
-        let path = format!("/v1/runs/{}", self.id);
         let short = self.id.short();
-        let mut detail: RunDetail = retrying(|| self.client.get(&path))?;
+        let mut detail: RunDetail = retrying(|| self.client.call(routes::RUN.at(&self.id)))?;
         if is_active(&detail.run) {
             explain_interrupt(short.clone())?;
             note(format_args!(
@@ -102,15 +103,12 @@ impl Follower {
     fn finish(&self, detail: &RunDetail) -> Result<Output> {
         let run = &detail.run;
         let short = self.id.short();
-        let plan = self
-            .client
-            .get::<PlanDetail>(&format!("/v1/plans/{}", run.plan))
-            .ok();
+        let plan = self.client.call(routes::PLAN.at(&run.plan)).ok();
         let has_result = run.state == RunState::Done
             && plan.as_ref().is_none_or(|plan| has_result(plan, detail));
         let mut out = self.report(detail, has_result)?;
         if has_result {
-            write_result(&mut out, &self.client, output_path(run, None));
+            write_result(&mut out, &self.client, output_of(run, None));
         }
         let mut page = Page::new();
         let folder = plan.map(|it| it.plan.folder).unwrap_or_default();
@@ -149,11 +147,11 @@ impl Follower {
     fn report(&self, detail: &RunDetail, has_result: bool) -> Result<Output> {
         let mut report = serde_json::to_value(detail)?;
         let client = self.client.clone();
-        let path = format!("/v1/runs/{}/output", self.id);
+        let output = routes::RUN_OUTPUT.at(&self.id);
         Ok(Output::lazy(move || {
             // A result that is binary or huge is left to `plan result`.
             let result = if has_result {
-                client.text(&path).ok()
+                client.call_text(output).ok()
             } else {
                 None
             };
@@ -246,22 +244,24 @@ fn progress(detail: &RunDetail) -> String {
 }
 
 /// Returns the path of a step's result in the API.
-pub(super) fn output_path(run: &RunRow, step: Option<&str>) -> String {
-    format!(
-        "/v1/runs/{}/output{}",
-        run.id,
-        step.map(|step| format!("?step={}", percent_encode(step)))
-            .unwrap_or_default()
-    )
+pub(super) fn output_of(run: &RunRow, step: Option<&str>) -> Endpoint<(), (), (), Raw> {
+    let step = step.map(str::to_owned);
+    routes::RUN_OUTPUT.at(&run.id).query(&StepParams { step })
 }
 
 /// Streams a step's result to stdout.
-pub(super) fn write_result(out: &mut Output, client: &ApiClient, path: String) {
+pub(super) fn write_result(
+    out: &mut Output,
+    client: &ApiClient,
+    output: Endpoint<(), (), (), Raw>,
+) {
     let client = client.clone();
-    out.lazy_text(move |out| match retrying(|| client.get_stream(&path))? {
-        Some(body) => copy_bytes(out, body),
-        None => Ok(()),
-    });
+    out.lazy_text(
+        move |out| match retrying(|| client.call_stream(output.clone()))? {
+            Some(body) => copy_bytes(out, body),
+            None => Ok(()),
+        },
+    );
 }
 
 /// Makes Ctrl-C say that the run continues.

@@ -3,7 +3,8 @@
 use std::collections::BTreeSet;
 
 use anyhow::{Context as _, Result};
-use mesh30k_plans_core::api::{PlanDetail, PlanRow, RunDetail, RunRow, RunState, StepModel};
+use mesh30k_api::routes;
+use mesh30k_plans_core::api::{PlanRow, RunDetail, RunRow, RunState, StepModel};
 use serde_json::json;
 
 use super::follower::{bill, located};
@@ -143,10 +144,10 @@ pub(super) fn show(session: &Session, target: Option<&str>) -> Result<Output> {
         .map(|plan| plan.hash)
         .or(runs.first().map(|run| run.plan));
     let hash = hash.context("this node has no plans; start with `mesh30k plan examples`")?;
-    let plan: PlanDetail = client.get(&format!("/v1/plans/{hash}"))?;
+    let plan = client.call(routes::PLAN.at(&hash))?;
     let run = runs.iter().find(|run| run.plan == hash);
     let run: Option<RunDetail> = run
-        .map(|run| client.get(&format!("/v1/runs/{}", run.id)))
+        .map(|run| client.call(routes::RUN.at(&run.id)))
         .transpose()?;
     let mut shown = serde_json::to_value(&plan)?;
     shown["run"] = serde_json::to_value(&run)?;

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use anyhow::{Context as _, Result, anyhow};
 use clap::{Args, ValueEnum};
+use mesh30k_api::routes;
 use mesh30k_client::ApiClient;
 use mesh30k_plans_core::api::{CheckAnswer, Diagnostic, PlanDetail, PlanRequest};
 use mesh30k_plans_core::catalog::Catalog;
@@ -82,7 +83,7 @@ impl PlanFile {
 
     pub(super) fn check(&self, session: &Session) -> Result<Output> {
         let answer = match session.home_client() {
-            Ok(client) => client.post("/v1/plans/check", &self.request())?,
+            Ok(client) => client.call(routes::CHECK_PLAN.with(&self.request()))?,
             Err(_) => {
                 note(
                     "No node is reachable, so this check does not cover files, agents, models, \
@@ -137,13 +138,15 @@ impl PlanFile {
             is_approval_enough,
             ..self.request()
         };
-        client.post("/v1/plans", &request).map_err(|error| {
-            // A refusal is one sentence, but a check returns every error with its position.
-            match client.post::<_, CheckAnswer>("/v1/plans/check", &request) {
-                Ok(answer) if !answer.errors.is_empty() => self.rejection(answer.errors),
-                _ => error.into(),
-            }
-        })
+        client
+            .call(routes::STORE_PLAN.with(&request))
+            .map_err(|error| {
+                // A refusal is one sentence, but a check returns every error with its position.
+                match client.call(routes::CHECK_PLAN.with(&request)) {
+                    Ok(answer) if !answer.errors.is_empty() => self.rejection(answer.errors),
+                    _ => error.into(),
+                }
+            })
     }
 
     fn request(&self) -> PlanRequest {

@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use anyhow::{Result, bail};
 use clap::Args;
+use mesh30k_api::routes;
 use mesh30k_client::ApiClient;
 use mesh30k_ledger::types::Hash;
 use mesh30k_plans_core::api::{AnswerRequest, Question, RunDetail, RunRow, RunState};
@@ -48,7 +49,7 @@ impl Answer {
     pub(super) fn run(self, session: &Session) -> Result<Output> {
         let client = session.home_node()?;
         let id = latest_run(&client, Some(&self.run.run))?.id;
-        let detail: RunDetail = client.get(&format!("/v1/runs/{id}"))?;
+        let detail = client.call(routes::RUN.at(&id))?;
         let Some(answer) = self.answer else {
             return ask_all(&client, detail);
         };
@@ -182,7 +183,7 @@ impl Prompter {
                     return Ok(None);
                 }
                 Err(RecvTimeoutError::Timeout) => {
-                    let detail: RunDetail = retrying(|| client.get(&format!("/v1/runs/{run}")))?;
+                    let detail: RunDetail = retrying(|| client.call(routes::RUN.at(run)))?;
                     if detail.questions.iter().all(|open| open.id != question.id) {
                         note("(this question is no longer open)");
                         return Ok(None);
@@ -222,9 +223,10 @@ fn chosen(question: &Question, typed: &str) -> Option<String> {
 }
 
 fn send(client: &ApiClient, run: &Hash, question: String, answer: String) -> Result<RunRow> {
-    Ok(client.post(
-        &format!("/v1/runs/{run}/answer"),
-        &AnswerRequest { question, answer },
+    Ok(client.call(
+        routes::ANSWER_RUN
+            .at(run)
+            .with(&AnswerRequest { question, answer }),
     )?)
 }
 

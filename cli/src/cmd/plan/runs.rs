@@ -1,13 +1,15 @@
 //! Commands on a run that has started: `watch`, `logs`, `result`, `pause`, `resume` and `cancel`.
 
 use anyhow::{Result, ensure};
+use mesh30k_api::routes;
+use mesh30k_api::routes::Endpoint;
+use mesh30k_api::runs::AuditParams;
 use mesh30k_ledger::types::Hash;
 use mesh30k_plans_core::api::{AuditEntry, RunRow, RunState};
-use serde::Serialize;
 use serde_json::json;
 
 use super::approval::revoke_all;
-use super::follower::{Follower, bill, explanation, output_path, write_result};
+use super::follower::{Follower, bill, explanation, output_of, write_result};
 use super::select::{Selection, abbreviated, is_scheduled, latest_run};
 use crate::output::note;
 use crate::render::{Output, emit};
@@ -26,8 +28,11 @@ pub(super) fn logs(session: &Session, target: Option<&str>) -> Result<Output> {
     let id = latest_run(&client, target)?.id;
     let mut last = (0, id);
     loop {
-        let entries: Vec<AuditEntry> =
-            client.get(&format!("/v1/runs/{id}/log?after={}", last.0))?;
+        let entries = client.call(
+            routes::RUN_LOG
+                .at(&id)
+                .query(&AuditParams { after: last.0 }),
+        )?;
         if entries.is_empty() {
             note(format_args!(
                 "The hash chain of run {} is intact up to entry {}: {}",
@@ -66,13 +71,13 @@ pub(super) fn result(
 ) -> Result<Output> {
     let client = session.home_node()?;
     let run = latest_run(&client, target)?;
-    let path = output_path(&run, step);
+    let output = output_of(&run, step);
     let mut out = Output::lazy({
         let client = client.clone();
-        let path = path.clone();
-        move || Ok(json!({"run": run.id, "result": client.text(&path)?}))
+        let output = output.clone();
+        move || Ok(json!({"run": run.id, "result": client.call_text(output)?}))
     });
-    write_result(&mut out, &client, path);
+    write_result(&mut out, &client, output);
     Ok(out)
 }
 
@@ -80,12 +85,11 @@ pub(super) fn result(
 pub(super) fn change(
     session: &Session,
     target: &str,
-    verb: &str,
-    request: &impl Serialize,
+    request: impl FnOnce(&Hash) -> Endpoint<(), (), (), RunRow>,
 ) -> Result<Output> {
     let client = session.home_node()?;
     let id = latest_run(&client, Some(target))?.id;
-    let run: RunRow = client.post(&format!("/v1/runs/{id}/{verb}"), request)?;
+    let run = client.call(request(&id))?;
     let mut out = Output::new(&run);
     out.line(bill(&run));
     for text in explanation(&run).lines() {
@@ -116,7 +120,7 @@ pub(super) fn cancel(session: &Session, target: &str) -> Result<Output> {
             .iter()
             .any(|old| old.id == run.id && old.state == RunState::Cancelled);
         if run.state != RunState::Done && !was_cancelled {
-            cancelled.push(client.post(&format!("/v1/runs/{}/cancel", run.id), &json!({}))?);
+            cancelled.push(client.call(routes::CANCEL_RUN.at(&run.id))?);
         }
     }
     let mut out = Output::new(&json!({"schedules": stopped, "runs": cancelled}));

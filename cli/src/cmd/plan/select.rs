@@ -5,6 +5,8 @@ use std::thread;
 use std::time::Duration;
 
 use anyhow::{Result, bail};
+use mesh30k_api::routes;
+use mesh30k_api::runs::RunChangeParams;
 use mesh30k_client::ApiClient;
 use mesh30k_ledger::types::Hash;
 use mesh30k_plans_core::api::{PlanRow, RunDetail, RunRow};
@@ -31,8 +33,8 @@ impl Selection {
     /// `None` matches all.
     pub(super) fn find(client: &ApiClient, target: Option<&str>) -> Result<Self> {
         let all = Self {
-            plans: client.get("/v1/plans")?,
-            runs: client.get("/v1/runs")?,
+            plans: client.call(routes::PLANS)?,
+            runs: client.call(routes::RUNS)?,
         };
         let Some(target) = target else { return Ok(all) };
         if !Path::new(target).is_file() {
@@ -111,11 +113,12 @@ pub(super) fn latest_run(client: &ApiClient, target: Option<&str>) -> Result<Run
 /// Waits for a run to change, also across a restart of the node. It may return the same version.
 pub(super) fn next_change(client: &ApiClient, run: &RunRow) -> Result<RunDetail> {
     thread::sleep(POLL_INTERVAL);
+    let query = RunChangeParams {
+        after: Some(run.version),
+        wait_ms: POLL_MS,
+    };
     Ok(retrying(|| {
-        client.get(&format!(
-            "/v1/runs/{}?after={}&wait_ms={POLL_MS}",
-            run.id, run.version
-        ))
+        client.call(routes::RUN.at(&run.id).query(&query))
     })?)
 }
 

@@ -11,6 +11,7 @@ use anyhow::Result;
 use clap::Args;
 use mesh30k_api::models::ModelRow;
 use mesh30k_api::problem::Problem;
+use mesh30k_api::routes;
 use mesh30k_api::status::Status;
 use mesh30k_backoff::Backoff;
 use mesh30k_client::models::ChatAnswer;
@@ -101,7 +102,7 @@ impl Pool {
         if let Some(purpose) = args.purpose {
             note_unattested(&client, None, purpose)?;
         }
-        let mut servers: Vec<ModelRow> = client.get("/v1/model-servers")?;
+        let mut servers = client.call(routes::MODEL_SERVERS)?;
         servers.retain(|row| row.model.may_chat());
         Ok(Self {
             status: client.status()?,

@@ -17,6 +17,7 @@ use std::time::Duration;
 use anyhow::{Context as _, Result, ensure};
 use mesh30k_api::live::LiveMessage;
 use mesh30k_api::mesh::MeshLayout;
+use mesh30k_api::routes;
 use mesh30k_client::{ApiClient, ClientError, Liveness};
 use mesh30k_runtime::clock::monotonic;
 use mesh30k_terminal::{Line, Tone};
@@ -134,7 +135,7 @@ fn follow(session: &Session, mut client: ApiClient, inputs: &SyncSender<Input>) 
 /// Polls the pool, which is not part of the live stream, until `ended` disconnects.
 fn poll_pool(client: &ApiClient, ended: &Receiver<()>, tell: impl Fn(Input)) {
     loop {
-        tell(Input::Pool(client.get("/v1/pool")));
+        tell(Input::Pool(client.call(routes::POOL)));
         if ended.recv_timeout(POOL_INTERVAL) != Err(RecvTimeoutError::Timeout) {
             return;
         }
@@ -149,7 +150,7 @@ fn listen(client: &ApiClient, tell: impl Fn(Input)) -> Result<(), ClientError> {
             LiveMessage::Events(events) => tell(Input::Events(events)),
             LiveMessage::Mesh(mesh) => {
                 if mesh.layout != layout.version {
-                    layout = client.get("/v1/mesh/layout")?;
+                    layout = client.call(routes::MESH_LAYOUT)?;
                 }
                 // If the versions still differ, the layout has changed again. Skip this update and
                 // wait for the next one.

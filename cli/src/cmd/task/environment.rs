@@ -12,6 +12,7 @@ use std::path::Path;
 
 use anyhow::{Context as _, Result, bail};
 use mesh30k_api::environments::EnvironmentRequest;
+use mesh30k_api::routes;
 use mesh30k_api::tasks::NativeProgram;
 use mesh30k_client::ApiClient;
 use mesh30k_types::native::{ENVIRONMENT_BYTES_MAX, Environment, EnvironmentKind};
@@ -223,7 +224,7 @@ impl Packages {
 
     fn resolve(&self, client: &ApiClient, file: &str) -> Result<Environment> {
         client
-            .resolve_environment(&self.indexed)
+            .call_without_timeout(routes::RESOLVE_ENVIRONMENT.with(&self.indexed))
             .with_context(|| format!("cannot resolve {file}"))
     }
 }

@@ -3,6 +3,7 @@
 
 use anyhow::Result;
 use clap::Subcommand;
+use mesh30k_api::routes;
 use mesh30k_ledger::operation::{EscrowCancel, Operation};
 use mesh30k_ledger::types::EscrowId;
 
@@ -44,7 +45,7 @@ impl Escrow {
 }
 
 fn show(session: &Session, id: &EscrowId) -> Result<Output> {
-    let answer = session.client()?.escrow(id)?;
+    let answer = session.client()?.call(routes::ESCROW.at(id))?;
     let mut out = Output::new(&answer);
     let escrow = &answer.escrow;
     let names = session.names();

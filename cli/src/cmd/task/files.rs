@@ -6,10 +6,12 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Result, bail, ensure};
 use clap::Args;
-use mesh30k_api::tasks::{FileSource, PartFileChunk, PartFiles, TaskStatus};
+use mesh30k_api::routes;
+use mesh30k_api::tasks::{
+    FileParams, FileSource, FilesParams, PartFileChunk, PartFiles, TaskStatus,
+};
 use mesh30k_client::ApiClient;
-use mesh30k_client::urls::percent_encode;
-use mesh30k_ledger::types::visible;
+use mesh30k_ledger::types::{Hash, visible};
 use mesh30k_types::output::LogStream;
 
 use super::destination::is_project;
@@ -45,7 +47,8 @@ pub(crate) struct Files {
 /// The selected files of one part.
 struct Selection {
     client: ApiClient,
-    part_url: String,
+    task: Hash,
+    part: u32,
     files: PartFiles,
     /// The version of the first piece that was read.
     version: OnceCell<String>,
@@ -59,17 +62,12 @@ impl Files {
             bail!("the task has {} parts; select one with --part", task.parts);
         }
         let part = self.part.unwrap_or(0);
-        let part_url = format!("/v1/tasks/{}/parts/{part}", task.id);
         let path = self.path.as_deref().unwrap_or_default();
-        let source = if self.from_checkpoint {
-            "&source=checkpoint"
-        } else {
-            ""
+        let query = FilesParams {
+            path: path.to_owned(),
+            source: self.from_checkpoint.then_some(FileSource::Checkpoint),
         };
-        let files: PartFiles = client.get(&format!(
-            "{part_url}/files?path={}{source}",
-            percent_encode(path)
-        ))?;
+        let files = client.call(routes::PART_FILES.at(&task.id, part).query(&query))?;
         if files.source == FileSource::Checkpoint && !self.from_checkpoint {
             note(
                 "The part is not running or its host does not answer, so this is its last \
@@ -90,7 +88,8 @@ impl Files {
         let is_file = files.list.files.iter().any(|file| file.path == path);
         let selection = Selection {
             client,
-            part_url,
+            task: task.id,
+            part,
             files,
             version: OnceCell::new(),
         };
@@ -167,8 +166,16 @@ impl Selection {
         Ok(Output::new(&self.files))
     }
 
-    fn chunk(&self, url: &str) -> Result<PartFileChunk> {
-        let chunk: PartFileChunk = self.client.get(url)?;
+    fn chunk(&self, path: &str, offset: u64) -> Result<PartFileChunk> {
+        let query = FileParams {
+            path: path.to_owned(),
+            source: Some(self.files.source),
+            offset,
+        };
+        let chunk = self
+            .client
+            .call(routes::PART_FILE.at(&self.task, self.part).query(&query))?;
+
         let first_version = self.version.get_or_init(|| chunk.version.clone());
         if self.files.source == FileSource::Checkpoint && chunk.version != *first_version {
             bail!(
@@ -182,20 +189,11 @@ impl Selection {
     /// Reads a file up to the size that it had at first, because a log may grow faster than it is
     /// read.
     fn download(&self, path: &str, mut write: impl FnMut(&[u8]) -> Result<()>) -> Result<()> {
-        let source = match self.files.source {
-            FileSource::Host => "host",
-            FileSource::Checkpoint => "checkpoint",
-        };
-        let url = format!(
-            "{}/file?path={}&source={source}",
-            self.part_url,
-            percent_encode(path)
-        );
         let PartFileChunk {
             mut data,
             file_bytes,
             version,
-        } = self.chunk(&url)?;
+        } = self.chunk(path, 0)?;
         let mut offset = 0;
         let mut has_changed = false;
         loop {
@@ -205,7 +203,7 @@ impl Selection {
             if bytes.is_empty() || offset >= file_bytes {
                 break;
             }
-            let next: PartFileChunk = self.chunk(&format!("{url}&offset={offset}"))?;
+            let next: PartFileChunk = self.chunk(path, offset)?;
             has_changed |= next.version != version;
             data = next.data;
         }

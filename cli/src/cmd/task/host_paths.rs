@@ -6,6 +6,7 @@ use std::path::Path;
 
 use anyhow::{Result, bail};
 use mesh30k_api::data_sets::{DataSearch, MemberData, SEARCH_PATH_BYTES_MAX, SEARCH_PATHS_MAX};
+use mesh30k_api::routes;
 use mesh30k_api::tasks::{Program, TaskOptions, TaskSpec};
 use mesh30k_client::ApiClient;
 
@@ -73,7 +74,7 @@ pub(super) fn check(client: &ApiClient, spec: &mut TaskSpec) -> Result<()> {
         return Ok(());
     }
     let search = DataSearch { paths };
-    let members: Vec<MemberData> = client.post("/v1/data-sets/search", &search)?;
+    let members = client.call(routes::SEARCH_DATA_SETS.with(&search))?;
     if let Some(notice) = restrict(&mut spec.options, &search.paths, &members) {
         note(notice);
     }

@@ -4,6 +4,7 @@
 use std::collections::BTreeMap;
 
 use anyhow::Result;
+use mesh30k_api::routes;
 use mesh30k_api::tasks::{PartRow, TaskStatus};
 use mesh30k_client::ApiClient;
 use mesh30k_ledger::types::TimeMs;
@@ -51,7 +52,7 @@ impl LiveGroup {
         if self.is_gang && task.group.is_some_and(|group| group.started == 0) {
             return Ok(());
         }
-        let mut rows = retrying(|| client.running_parts(&task.id))?;
+        let mut rows = retrying(|| client.call(routes::RUNNING_PARTS.at(&task.id)))?;
         rows.sort_by_key(|row| self.parts.get(&row.part).map(|(due, _)| *due));
         let started = monotonic();
         for row in rows

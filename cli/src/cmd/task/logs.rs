@@ -6,7 +6,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use anyhow::{Context as _, Result};
-use mesh30k_api::tasks::{PartRow, StoppedLog, StoppedLogs, TaskStatus};
+use mesh30k_api::routes;
+use mesh30k_api::tasks::{PartRow, StoppedLog, StoppedLogs, StoppedParams, TaskStatus};
 use mesh30k_client::ApiClient;
 use mesh30k_client::tasks::stream_name;
 use mesh30k_ledger::types::NodeId;
@@ -95,17 +96,14 @@ impl Logs {
     /// Fetches the tails of the attempts that have no result, and says which are missing.
     fn stopped(&self) -> Result<Vec<(PartRow, StoppedLog)>> {
         let id = &self.task.id;
-        let query = self
-            .only
-            .map(|part| format!("?part={part}"))
-            .unwrap_or_default();
+        let query = StoppedParams { part: self.only };
         let StoppedLogs {
             logs,
             unavailable,
             omitted,
         } = self
             .client
-            .get(&format!("/v1/tasks/{id}/stopped-logs{query}"))?;
+            .call(routes::STOPPED_LOGS.at(id).query(&query))?;
         for reason in unavailable {
             note(format_args!(
                 "the logs of stopped attempts may be missing: {}",
@@ -277,7 +275,7 @@ impl Reader<'_> {
     fn read_running(&mut self) -> Result<()> {
         let Logs { client, task, .. } = self.logs;
         let already_noted = std::mem::take(&mut self.unavailable);
-        for row in retrying(|| client.running_parts(&task.id))? {
+        for row in retrying(|| client.call(routes::RUNNING_PARTS.at(&task.id)))? {
             if !self.logs.selects(&row) || self.unavailable.contains(&row.host) {
                 continue;
             }

@@ -1,6 +1,7 @@
 //! Authorises the node to pay for a task from another account. The key never leaves this process.
 
 use anyhow::{Context as _, Result};
+use mesh30k_api::routes;
 use mesh30k_client::ApiClient;
 use mesh30k_client::wallet::Wallet;
 use mesh30k_ledger::features::escrow::Mandate;
@@ -40,7 +41,7 @@ pub(crate) fn note_unattested(
         None => client.node_account(node_id(client)?)?,
     };
     if client
-        .carbon_account(&payer)?
+        .call(routes::CARBON_ACCOUNT.at(&payer))?
         .purposes
         .iter()
         .any(|row| row.purpose == purpose && !row.raises_priority)

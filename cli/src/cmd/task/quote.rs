@@ -1,6 +1,7 @@
 //! `mesh30k task quote`: the hosts' current rates, load, bonds and carbon intensity.
 
 use anyhow::Result;
+use mesh30k_api::routes;
 use mesh30k_api::tasks::QuoteRow;
 
 use super::report::source;
@@ -11,7 +12,7 @@ use crate::session::Session;
 use crate::units;
 
 pub(super) fn run(session: &Session) -> Result<Output> {
-    let answer = session.home_node()?.quotes()?;
+    let answer = session.home_node()?.call(routes::QUOTES)?;
     let mut out = Output::new(&answer);
     let row = |quote: &QuoteRow| {
         let claimed = if quote.location.is_attested {

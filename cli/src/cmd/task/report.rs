@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use anyhow::{Result, bail};
+use mesh30k_api::routes;
 use mesh30k_api::tasks::{Bill, PartRow, TaskState, TaskStatus};
 use mesh30k_client::{ApiClient, ClientError};
 use mesh30k_ledger::features::carbon::IntensitySource;
@@ -54,7 +55,7 @@ pub(super) fn hosts(session: &Session, client: &ApiClient, task: &TaskStatus) ->
         return String::new();
     }
     // The names are optional, so a failed request must not hide the bill.
-    let Ok(overview) = client.parts_overview(&task.id) else {
+    let Ok(overview) = client.call(routes::TASK_OVERVIEW.at(&task.id)) else {
         return String::new();
     };
     let nodes: Vec<_> = overview

@@ -6,6 +6,7 @@ use std::collections::BTreeMap;
 
 use anyhow::Result;
 use clap::Args;
+use mesh30k_api::routes;
 use mesh30k_api::tasks::{
     Bill, PartRow, PartStatus, PartUsage, PartsOverview, Stage, TaskState, TaskStatus,
     TimelineEntry,
@@ -87,7 +88,7 @@ impl TaskView {
     fn fetch(session: &Session, client: &ApiClient, task: TaskStatus) -> Result<Self> {
         let has_parts = task.parts > 0;
         let overview = if has_parts {
-            client.parts_overview(&task.id)?
+            client.call(routes::TASK_OVERVIEW.at(&task.id))?
         } else {
             PartsOverview::default()
         };
@@ -102,7 +103,7 @@ impl TaskView {
             let mut tail = Tail::default();
             // The output may have been evicted, or its host may be offline. The cause of the
             // failure is still shown.
-            if let Ok(tails) = client.part_tails(&task.id, *part)
+            if let Ok(tails) = client.call(routes::PART_TAILS.at(&task.id, *part))
                 && let Ok(bytes) = tails.stderr.data.into_bytes()
             {
                 tail.push(&bytes);
@@ -112,7 +113,7 @@ impl TaskView {
         Ok(Self {
             now: TimeMs(wall_ms()),
             usage: if is_running {
-                client.parts_usage(&task.id)?
+                client.call(routes::TASK_USAGE.at(&task.id))?
             } else {
                 Vec::new()
             },

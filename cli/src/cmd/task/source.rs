@@ -7,9 +7,11 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, anyhow, bail};
+use mesh30k_api::mesh::FindParams;
+use mesh30k_api::routes;
 use mesh30k_api::tasks::{AgentQuery, NativeProgram, Program, TaskSpec};
 use mesh30k_client::ApiClient;
-use mesh30k_client::operations::{FOUND_MAX, FindRequest, find};
+use mesh30k_client::operations::FOUND_MAX;
 use mesh30k_client::tasks::{agent_task, task, wasm_task};
 use mesh30k_config::running::data_home;
 use mesh30k_ledger::types::Hash;
@@ -250,12 +252,12 @@ pub(super) fn missing_agent_hint(client: &ApiClient, program: &Program) -> Optio
     let wanted = wanted.to_string();
     // The caller reports the node's refusal, with or without a hint.
     let cheapest = client.sellers(None).ok()?;
-    let by_name = FindRequest {
+    let by_name = FindParams {
         name: Some(wanted.clone()),
         n: Some(FOUND_MAX),
-        ..FindRequest::default()
+        ..FindParams::default()
     };
-    let namesakes = find(client, &by_name).ok()?;
+    let namesakes = client.call(routes::FIND_AGENTS.query(&by_name)).ok()?;
     let names = cheapest
         .into_iter()
         .chain(namesakes)

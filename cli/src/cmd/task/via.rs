@@ -5,7 +5,8 @@ use std::path::PathBuf;
 
 use anyhow::{Context as _, Result, bail, ensure};
 use mesh30k_api::blobs::BlobRefs;
-use mesh30k_api::members::{MemberList, MemberRow};
+use mesh30k_api::members::MemberRow;
+use mesh30k_api::routes;
 use mesh30k_api::tasks::TaskStatus;
 use mesh30k_client::via::Via;
 use mesh30k_client::{ApiClient, ClientError, in_parallel};
@@ -74,7 +75,7 @@ pub(super) fn connect(session: &Session, member: NodeId) -> Result<ApiClient> {
         dir: records_of(&own)?.join(member.0.to_string()),
     });
     // An empty upload changes nothing, and needs the same rights as a task.
-    let probe = client.post::<_, BlobRefs>("/v1/blob-uploads", &BlobRefs { blobs: Vec::new() });
+    let probe = client.call(routes::PREPARE_UPLOAD.with(&BlobRefs { blobs: Vec::new() }));
     probe.with_context(|| {
         format!(
             "--via {} failed, and nothing was sent",
@@ -186,7 +187,7 @@ fn with_record(members: &[ApiClient], prefix: &str) -> Result<Vec<ApiClient>> {
 
 fn own_member(home: &ApiClient) -> Result<Option<MemberRow>> {
     Ok(home
-        .get::<MemberList>("/v1/members")?
+        .call(routes::MEMBERS)?
         .members
         .into_iter()
         .find(|member| member.is_self))

@@ -3,6 +3,7 @@
 
 use std::path::{Path, PathBuf};
 
+use mesh30k_api::routes;
 use mesh30k_ledger::authority::Authority;
 use mesh30k_ledger::finality_proof::FinalityProof;
 use mesh30k_ledger::genesis::Genesis;
@@ -80,7 +81,7 @@ struct ProvenKey {
 
 impl ProofRequest {
     pub(super) fn run(self, session: &Session) -> Result<Output> {
-        let (path, key) = match (&self.account, &self.state_key) {
+        let (proof, key) = match (&self.account, &self.state_key) {
             (_, Some(hex)) => {
                 let key = hex::decode(hex).map_err(|error| {
                     UsageError(format!("--state-key is not hexadecimal: {error}"))
@@ -92,17 +93,17 @@ impl ProofRequest {
                     ))
                     .into());
                 }
-                (format!("/v1/proofs/keys/{}", hex::encode(&key)), key)
+                (routes::KEY_PROOF.at(&hex::encode(&key)), key)
             }
             (account, None) => {
                 let account = session.account(account)?;
                 (
-                    format!("/v1/proofs/accounts/{account}"),
+                    routes::ACCOUNT_PROOF.at(&account),
                     query::account_key(&account),
                 )
             }
         };
-        let receipt: StateReceipt = session.client()?.get(&path)?;
+        let receipt = session.client()?.call(proof)?;
         ensure!(
             receipt.key == key,
             "the node returned a proof for a different key than requested"

@@ -1,7 +1,7 @@
 //! `mesh30k wallet rewards`: an account's dividends.
 
 use anyhow::Result;
-use mesh30k_api::rewards::RewardsAnswer;
+use mesh30k_api::routes;
 
 use crate::render::Output;
 use crate::session::Session;
@@ -9,9 +9,9 @@ use crate::units::utc;
 
 pub(super) fn show(session: &Session, account: &str) -> Result<Output> {
     let account = session.account(account)?;
-    let answer: RewardsAnswer = session
+    let answer = session
         .client()?
-        .get(&format!("/v1/accounts/{account}/rewards"))?;
+        .call(routes::ACCOUNT_REWARDS.at(&account))?;
     let mut out = Output::new(&answer);
     let dividends = answer.dividends;
     out.line(format!(

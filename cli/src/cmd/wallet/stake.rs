@@ -3,7 +3,8 @@
 mod evidence;
 mod prove;
 
-use mesh30k_api::stakes::{StakeAnswer, StakeRow};
+use mesh30k_api::routes;
+use mesh30k_api::stakes::{AccountPage, Owner, StakeAnswer, StakeRow};
 use mesh30k_ledger::features::staking::StakeRole;
 use mesh30k_ledger::operation::{Bond, Operation, Unbond};
 use mesh30k_ledger::types::{AccountId, TimeMs, Uftns};
@@ -94,10 +95,10 @@ fn add(session: &Session, args: &StakeArgs) -> Result<Output> {
         return Ok(Output::empty());
     };
     let mut out = Output::new(&row);
-    let account = session.sender(key)?.0.to_string();
+    let account = session.sender(key)?.0;
     let session = session.clone();
     out.lazy_text(move |out| {
-        let answer = fetch(&session, &account)?;
+        let answer = fetch(&session, account)?;
         let bonded = answer
             .stake
             .record
@@ -124,10 +125,10 @@ fn withdraw(session: &Session, args: &StakeArgs) -> Result<Output> {
         return Ok(Output::empty());
     };
     let mut out = Output::new(&row);
-    let account = session.sender(key)?.0.to_string();
+    let account = session.sender(key)?.0;
     let session = session.clone();
     out.lazy_text(move |out| {
-        let answer = fetch(&session, &account)?;
+        let answer = fetch(&session, account)?;
         // The newest unbonding entry is the one that ends last.
         let until = answer
             .stake
@@ -152,8 +153,10 @@ fn withdraw(session: &Session, args: &StakeArgs) -> Result<Output> {
     Ok(out)
 }
 
-fn fetch(session: &Session, owner: &str) -> Result<StakeAnswer> {
-    Ok(session.client()?.get(&format!("/v1/stakes/{owner}"))?)
+fn fetch(session: &Session, account: AccountId) -> Result<StakeAnswer> {
+    Ok(session
+        .client()?
+        .call(routes::STAKE.at(&Owner::Account(account)))?)
 }
 
 /// Formats a future time together with the time remaining.
@@ -166,7 +169,7 @@ fn ahead(until: TimeMs, now: TimeMs) -> String {
 }
 
 fn show(session: &Session, owner: &str) -> Result<Output> {
-    let answer = fetch(session, &session.account(owner)?.to_string())?;
+    let answer = fetch(session, session.account(owner)?)?;
     let mut out = Output::new(&answer);
     let StakeRow {
         account,
@@ -219,7 +222,7 @@ fn list(session: &Session) -> Result<Output> {
     let mut is_truncated = true;
     for _ in 0..PAGES_MAX {
         let from = rows.last().map_or(AccountId([0; 20]), |row| row.account);
-        let page: Vec<StakeRow> = client.get(&format!("/v1/stakes?from={from}"))?;
+        let page = client.call(routes::STAKES.query(&AccountPage { from: Some(from) }))?;
         let more = page
             .into_iter()
             .filter(|row| rows.last().is_none_or(|last| last.account != row.account));

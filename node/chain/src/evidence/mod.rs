@@ -6,7 +6,7 @@ mod gossip;
 pub(crate) mod pool;
 pub(crate) mod submitter;
 
-pub use pool::{EvidenceKind, EvidenceState};
+pub use mesh30k_types::evidence::{EvidenceKind, EvidenceRow, EvidenceState};
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -16,35 +16,16 @@ use mesh30k_consensus::raft::Offence;
 use mesh30k_ledger::finality::{Equivocation, SigningSlot};
 use mesh30k_ledger::operation::{Operation, ProveEquivocation};
 use mesh30k_ledger::query;
-use mesh30k_ledger::types::{Height, NodeId, TimeMs, TxId};
+use mesh30k_ledger::types::{NodeId, TimeMs, TxId};
 use mesh30k_p2p::Control;
 use mesh30k_runtime::clock;
 use mesh30k_runtime::telemetry::Metrics;
 use parking_lot::{Mutex, MutexGuard};
-use schemars::JsonSchema;
-use serde::{Deserialize, Serialize};
 use tokio::sync::Notify;
 
 use self::pool::{EvidencePool, InsertResult, View};
 use crate::reader::LedgerReader;
 use crate::wallet::NodeWallet;
-
-/// A piece of evidence held by this node.
-#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
-pub struct EvidenceRow {
-    pub height: Height,
-    pub kind: EvidenceKind,
-    /// The offending validator. Absent if the evidence does not name a single validator.
-    pub offender: Option<NodeId>,
-    /// The time at which this node first saw the evidence, in Unix ms.
-    pub seen_at: TimeMs,
-    /// The processing state.
-    pub state: EvidenceState,
-    /// Number of submission attempts since this node started.
-    pub tries: u32,
-    /// The canonical encoding in hex, for independent verification.
-    pub evidence_hex: String,
-}
 
 /// Stores evidence against validators on disk and gossips it. Clones share the same state.
 #[derive(Clone)]

@@ -7,8 +7,7 @@ use mesh30k_consensus::finality::Evidence;
 use mesh30k_consensus::finality::complaint::COMPLAINT_WINDOW_MS;
 use mesh30k_ledger::finality::{Equivocation, SigningSlot};
 use mesh30k_ledger::types::{Height, NodeId, TimeMs, TxId};
-use schemars::JsonSchema;
-use serde::{Deserialize, Serialize};
+use mesh30k_types::evidence::{EvidenceKind, EvidenceState};
 
 use crate::retry_policy::{RETRY_BACKOFF, RETRY_MAX_MS, TRIES_MAX};
 
@@ -59,45 +58,6 @@ impl EvidenceKey {
             kind,
         }
     }
-}
-
-/// The kind of misbehaviour that a piece of evidence shows.
-#[derive(
-    Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema,
-)]
-#[serde(rename_all = "snake_case")]
-pub enum EvidenceKind {
-    /// A validator signed two different votes at one height.
-    DoubleVote,
-    /// A proposer signed two different headers at one height in one term.
-    DoubleHeader,
-    /// A validator voted for a result that differs from this node's execution.
-    RefutedVote,
-    /// A certified result differs from this node's execution.
-    RefutedCertificate,
-    /// Two conflicting certificates exist at one height.
-    ConflictingFinals,
-    /// The vote is split, and no result can reach a quorum.
-    NoQuorum,
-    /// A majority of the other validators complained about a validator, which suspends it from
-    /// leadership.
-    Complaints,
-    /// Validators voted for different blocks by one proposer at one height.
-    SplitOrder,
-}
-
-/// The processing state of a piece of evidence.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-#[serde(rename_all = "snake_case")]
-pub enum EvidenceState {
-    /// The evidence is waiting to be submitted to the ledger.
-    Waiting,
-    /// The offender was punished. The value is the id of the punishing transaction.
-    Punished(TxId),
-    /// Submission failed too many times. The node tries again after a restart.
-    GivenUp,
-    /// The ledger cannot act on this kind of evidence, so operators must review it.
-    ForOperators,
 }
 
 /// An entry of the pool.

@@ -5,6 +5,7 @@ use std::io::{self, ErrorKind, Read as _, Write};
 use std::path::Path;
 
 use mesh30k_api::blobs::BlobRow;
+use mesh30k_api::routes;
 use mesh30k_files::confined::{ConfinedDir, Rules};
 use mesh30k_types::blob::{
     BlobRef, TREE_BYTES_MAX, Tree, TreeEntry, TreeError, is_inner_link, new_parents,
@@ -39,10 +40,8 @@ impl ApiClient {
         blob: BlobRef,
         output: &mut dyn Write,
     ) -> Result<io::Result<()>, ClientError> {
-        let path = format!("/v1/blobs/{}/content", blob.hash);
-        let mut content = self
-            .get_stream(&path)?
-            .ok_or_else(|| self.unexpected(&path, "no content"))?;
+        let request = routes::BLOB_CONTENT.at(&blob.hash).into_request()?;
+        let mut content = self.open_body(&request, None)?;
         let mut hasher = blake3::Hasher::new();
         let mut buffer = vec![0; blob.size.clamp(1, BUFFER_BYTES) as usize];
         while hasher.count() <= blob.size {
@@ -54,7 +53,7 @@ impl ApiClient {
                     let reason = format!(
                         "{error}; the node stopped or found the blob damaged, so try again"
                     );
-                    return Err(self.unexpected(&path, &reason));
+                    return Err(self.unexpected(&request.target, &reason));
                 }
             };
             hasher.update(&buffer[..count]);
@@ -63,7 +62,7 @@ impl ApiClient {
             }
         }
         if hasher.finalize() != blob.hash.0 {
-            return Err(self.unexpected(&path, "the content does not match its hash"));
+            return Err(self.unexpected(&request.target, "the content does not match its hash"));
         }
         Ok(output.flush())
     }
@@ -123,7 +122,8 @@ impl ApiClient {
         dir: &ConfinedDir,
         staging: &Path,
     ) -> Result<io::Result<()>, ClientError> {
-        let invalid = |error: TreeError| self.unexpected("/v1/blobs", &error.to_string());
+        let invalid =
+            |error: TreeError| self.unexpected(routes::BLOB_CONTENT.path(), &error.to_string());
         if root.size > TREE_BYTES_MAX as u64 {
             return Err(invalid(TreeError::Malformed));
         }

@@ -7,7 +7,7 @@ mod cascade;
 mod find;
 
 pub use cascade::{CascadeResult, StepRow, cascade};
-pub use find::{FOUND_MAX, FindRequest, find, search_path};
+pub use find::FOUND_MAX;
 
 use mesh30k_api::problem::NO_AGENTS_MATCH;
 

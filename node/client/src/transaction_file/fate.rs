@@ -2,7 +2,8 @@
 
 use std::fmt;
 
-use mesh30k_api::transactions::HistoryRow;
+use mesh30k_api::accounts::Limit;
+use mesh30k_api::routes;
 use mesh30k_ledger::operation::Operation;
 use mesh30k_ledger::types::{Height, TimeMs, TxId};
 
@@ -158,10 +159,10 @@ impl TransactionFile {
     /// Finds the transaction that used or skipped this one's nonce.
     fn fate_of_nonce(&self, client: &ApiClient) -> Result<Fate, FileError> {
         let tx = self.transaction();
-        let rows: Vec<HistoryRow> = client.get(&format!(
-            "/v1/accounts/{}/history?limit={HISTORY_ROWS}",
-            tx.account
-        ))?;
+        let query = Limit {
+            limit: Some(HISTORY_ROWS),
+        };
+        let rows = client.call(routes::ACCOUNT_HISTORY.at(&tx.account).query(&query))?;
         let users = rows
             .into_iter()
             .filter(|row| row.account == tx.account)

@@ -16,6 +16,7 @@ mod describe;
 mod fate;
 mod open_files;
 
+use mesh30k_api::routes;
 use mesh30k_api::transactions::{DryRunBody, DryRunRow};
 use mesh30k_ledger::codec::encode;
 use mesh30k_ledger::features::freeze::{FreezeCommandError, verify_freeze_command};
@@ -121,7 +122,7 @@ fn fetch_signers(
         let Operators { threshold, keys } = client.operators()?;
         return Ok(KeyPolicy::new(threshold, keys));
     }
-    let stored = client.account_keys(&tx.account)?.policy;
+    let stored = client.call(routes::ACCOUNT_KEYS.at(&tx.account))?.policy;
     Ok(stored.unwrap_or_else(|| initial.clone()))
 }
 
@@ -367,7 +368,7 @@ impl TransactionFile {
             signers,
             policy: self.signed.policy.clone(),
         };
-        client.post("/v1/transactions/simulate", &body)
+        client.call(routes::SIMULATE_TRANSACTION.with(&body))
     }
 }
 
@@ -385,7 +386,7 @@ impl ApiClient {
     fn chain(&self) -> Result<(ChainContext, TimeMs), ClientError> {
         let status = self.status()?;
         let chain = ChainId::new(&status.chain)
-            .map_err(|error| self.unexpected("/v1/status", &error.to_string()))?;
+            .map_err(|error| self.unexpected(routes::STATUS.path(), &error.to_string()))?;
         Ok((
             ChainContext {
                 chain,

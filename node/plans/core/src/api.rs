@@ -1,25 +1,6 @@
 //! `/v1/plans` and `/v1/runs`: checking, simulating, approving and running plans.
 //!
-//! | route | request | response |
-//! |---|---|---|
-//! | `GET /v1/plans/catalog` | | [`Catalog`](crate::catalog::Catalog) |
-//! | `POST /v1/plans/check` | [`PlanRequest`] | [`CheckAnswer`] |
-//! | `POST /v1/plans` | [`PlanRequest`] | [`PlanDetail`], once the plan is stored and simulated |
-//! | `GET /v1/plans` | | [`PlanRow`] of each stored plan, newest first |
-//! | `GET /v1/plans/{id}` | | [`PlanDetail`] |
-//! | `POST /v1/plans/{id}/approve` | [`ApproveRequest`] | [`PlanRow`] |
-//! | `POST /v1/plans/{id}/revoke` | | [`PlanRow`], without its approval and with its schedule stopped |
-//! | `POST /v1/plans/{id}/run` | [`StartRequest`] | [`StartAnswer`] |
-//! | `GET /v1/runs` | | [`RunRow`] of each run, newest first |
-//! | `GET /v1/runs/{id}?after=VERSION&wait_ms=MS` | | [`RunDetail`], once its version exceeds `after` |
-//! | `GET /v1/runs/{id}/log?after=NUMBER` | | up to 1,000 [`AuditEntry`], oldest first |
-//! | `GET /v1/runs/{id}/output?step=NAME` | | a step's result as bytes; by default that of the last step |
-//! | `POST /v1/runs/{id}/pause`, `/cancel` | | [`RunRow`] |
-//! | `POST /v1/runs/{id}/resume` | [`ResumeRequest`] | [`RunRow`] |
-//! | `POST /v1/runs/{id}/answer` | [`AnswerRequest`] | [`RunRow`] |
-//!
-//! A spending token may use only the first three routes. All others need the owner token or a login
-//! token. An id may be abbreviated to a unique prefix.
+//! `mesh30k_api::routes` lists the routes. An id may be abbreviated to a unique prefix.
 
 use std::collections::BTreeMap;
 use std::fmt;

@@ -12,7 +12,9 @@ use axum::http::{HeaderValue, Request, StatusCode, header};
 use mesh30k_api::json::parse_untrusted;
 use mesh30k_api::permissions::Permission;
 use mesh30k_api::problem::Problem;
-use mesh30k_client::models::{CHAT_PATH, ChatAnswer};
+use mesh30k_api::routes;
+use mesh30k_api::routes::{self, Endpoint, Request as ApiRequest};
+use mesh30k_client::models::ChatAnswer;
 use mesh30k_client::{ApiClient, ClientError};
 use mesh30k_runtime::supervise::spawn_blocking;
 use serde::de::DeserializeOwned;
@@ -56,29 +58,33 @@ pub(crate) struct ToolApi {
 }
 
 impl ToolApi {
-    pub(crate) async fn get<T: DeserializeOwned + Send + 'static>(
+    /// Sends the request of a route, and decodes its answer.
+    pub(crate) async fn call<Q: Default + 'static, A: DeserializeOwned + Send + 'static>(
         &self,
-        path: String,
-    ) -> Result<T, ToolError> {
-        self.check("GET", &path)?;
-        self.upstream.send(path, None).await
-    }
+        endpoint: Endpoint<(), Q, (), A>,
+    ) -> Result<A, ToolError> {
+        let encoded = endpoint.clone().into_request().map_err(ToolError::new)?;
+        self.check(encoded.method.as_str(), &encoded.target)?;
 
-    pub(crate) async fn post<T: DeserializeOwned + Send + 'static>(
-        &self,
-        path: &str,
-        body: Value,
-    ) -> Result<T, ToolError> {
-        self.check("POST", path)?;
-        self.upstream.send(path.to_owned(), Some(body)).await
+        match self.upstream.clone() {
+            Upstream::InProcess { api, authorization } => {
+                let (status, bytes) = route(api, request(encoded, authorization)?).await?;
+                decode(status, &bytes)
+            }
+            Upstream::Http(machine) => {
+                over_http(machine, move |client| client.call(endpoint)).await
+            }
+        }
     }
 
     /// Sends a chat completion to a council, and waits for the answer without a timeout.
     pub(crate) async fn council(&self, body: Value) -> Result<ChatAnswer, ToolError> {
-        self.check("POST", CHAT_PATH)?;
+        let path = routes::CHAT.path();
+        self.check("POST", path)?;
         match self.upstream.clone() {
             Upstream::InProcess { api, authorization } => {
-                let request = request(CHAT_PATH.to_owned(), Some(body), authorization)?;
+                let encoded = ApiRequest::post(path, &body).map_err(ToolError::new)?;
+                let request = request(encoded, authorization)?;
                 let (status, bytes) = route(api, request).await?;
                 ChatAnswer::parse("/mcp", status.as_u16(), &bytes).map_err(ToolError::new)
             }
@@ -99,10 +105,7 @@ impl ToolApi {
         self.machine().map(Machine::directories).unwrap_or_default()
     }
 
-    fn check(&self, method: &str, path_and_query: &str) -> Result<(), ToolError> {
-        let path = path_and_query
-            .split_once('?')
-            .map_or(path_and_query, |(path, _)| path);
+    fn check(&self, method: &str, path: &str) -> Result<(), ToolError> {
         if self.permissions.contains(&Permission::of(method, path)) {
             return Ok(());
         }
@@ -117,28 +120,6 @@ impl Upstream {
         ToolApi {
             upstream: self,
             permissions,
-        }
-    }
-
-    /// Sends a POST request if there is a body, and a GET request otherwise.
-    async fn send<T: DeserializeOwned + Send + 'static>(
-        &self,
-        path: String,
-        body: Option<Value>,
-    ) -> Result<T, ToolError> {
-        match self.clone() {
-            Self::InProcess { api, authorization } => {
-                let request = request(path, body, authorization)?;
-                let (status, bytes) = route(api, request).await?;
-                decode(status, &bytes)
-            }
-            Self::Http(machine) => {
-                let send = move |client: &ApiClient| match body {
-                    Some(body) => client.post(&path, &body),
-                    None => client.get(&path),
-                };
-                over_http(machine, send).await
-            }
         }
     }
 }
@@ -199,17 +180,15 @@ fn explain(error: ClientError) -> ToolError {
 }
 
 fn request(
-    path: String,
-    body: Option<Value>,
+    encoded: ApiRequest,
     authorization: Option<HeaderValue>,
 ) -> Result<Request<Body>, ToolError> {
-    let request = match body {
-        Some(body) => Request::post(path)
-            .header(header::CONTENT_TYPE, "application/json")
-            .body(Body::from(body.to_string())),
-        None => Request::get(path).body(Body::empty()),
-    };
-    let mut request = request.map_err(ToolError::new)?;
+    let mut request = Request::builder()
+        .method(encoded.method.as_str())
+        .uri(encoded.target)
+        .header(header::CONTENT_TYPE, "application/json")
+        .body(Body::from(encoded.body))
+        .map_err(ToolError::new)?;
     if let Some(authorization) = authorization {
         request
             .headers_mut()
@@ -275,23 +254,17 @@ mod tests {
     async fn in_process_requests_carry_the_token_and_return_refusals() {
         let node = |token: Option<&'static str>| {
             Upstream::InProcess {
-                api: Router::new().route("/echo", post(echo)),
+                api: Router::new().route("/v1/work/detach", post(echo)),
                 authorization: token.map(HeaderValue::from_static),
             }
-            .limited_to(&[Permission::Administer])
+            .limited_to(&[Permission::Work])
         };
-        assert_eq!(
-            node(Some("Bearer secret"))
-                .post::<Value>("/echo", json!([1]))
-                .await
-                .unwrap(),
-            json!([1])
-        );
+        node(Some("Bearer secret"))
+            .call(routes::WORK_DETACH)
+            .await
+            .unwrap();
         for token in [None, Some("Bearer guessed")] {
-            let error = node(token)
-                .post::<Value>("/echo", json!([1]))
-                .await
-                .unwrap_err();
+            let error = node(token).call(routes::WORK_DETACH).await.unwrap_err();
             assert_eq!(error.to_string(), "wrong token");
         }
     }
@@ -299,15 +272,11 @@ mod tests {
     #[tokio::test]
     async fn tool_cannot_use_a_route_outside_its_permissions() {
         let api = Router::new()
-            .route("/v1/calls", post(echo))
-            .route("/v1/tokens", post(echo));
+            .route("/v1/logout", post(echo))
+            .route("/v1/work/detach", post(echo));
         let authorization = Some(HeaderValue::from_static("Bearer secret"));
-        let node = Upstream::InProcess { api, authorization }.limited_to(&[Permission::Call]);
-        node.post::<Value>("/v1/calls?wait_ms=1", json!(1))
-            .await
-            .unwrap();
-        node.post::<Value>("/v1/tokens", json!(1))
-            .await
-            .unwrap_err();
+        let node = Upstream::InProcess { api, authorization }.limited_to(&[Permission::Operate]);
+        node.call(routes::LOG_OUT).await.unwrap();
+        node.call(routes::WORK_DETACH).await.unwrap_err();
     }
 }

@@ -1,6 +1,5 @@
 //! Tests of the permission table and of the limits that authorisation applies.
 
-use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 use axum::Router;
@@ -8,7 +7,7 @@ use axum::http::HeaderMap;
 use axum::middleware::from_fn_with_state;
 use axum::routing::{get, post};
 use hyper_util::service::TowerToHyperService;
-use mesh30k_api::permissions::{AS_LOGIN_HEADER, ROUTES};
+use mesh30k_api::permissions::AS_LOGIN_HEADER;
 use mesh30k_api::tokens::{CallSettings, JobRights, OWNER_TOKEN_FILE, OwnerToken, TokenRequest};
 use mesh30k_ledger::types::{TimeMs, Uftns};
 use mesh30k_runtime::{clock, supervise};
@@ -38,13 +37,11 @@ fn auth(folder: &tempfile::TempDir) -> Auth {
 /// Returns the method and path of every route, except for the dashboard's files.
 fn served() -> impl Iterator<Item = (&'static str, String)> {
     let all = routes();
-    let described = all
-        .list
-        .into_iter()
-        .map(|route| (route.method, route.path.to_owned()));
+    let described = all.described.into_iter().map(|described| described.route);
     described
         .chain(all.undescribed)
-        .chain([("post", "/mcp".to_owned())])
+        .map(|route| (route.method.as_str(), route.path.to_owned()))
+        .chain([("POST", "/mcp".to_owned())])
 }
 
 /// Returns every route that admits a request with `headers`, as `METHOD path`.
@@ -219,24 +216,6 @@ fn spending_and_login_tokens_can_do_less_than_the_owner_token() {
     {
         assert!(owner.contains(&route) && !login.contains(&route), "{route}");
     }
-}
-
-#[test]
-fn every_route_has_a_permission() {
-    let served = served().chain(["/", "/page/{*file}"].map(|path| ("get", path.to_owned())));
-    let served: BTreeSet<String> = served
-        .map(|(method, path)| format!("{} {path}", method.to_uppercase()))
-        .collect();
-    let listed: BTreeSet<String> = ROUTES
-        .iter()
-        .flat_map(|row| row.1)
-        .map(|route| (*route).to_owned())
-        .collect();
-    let unmatched: Vec<_> = served.symmetric_difference(&listed).collect();
-    assert!(
-        unmatched.is_empty(),
-        "update node/api/src/permissions/table.rs: {unmatched:?}"
-    );
 }
 
 #[test]

@@ -15,21 +15,21 @@ use std::time::Duration;
 use axum::Json;
 use axum::extract::State;
 use mesh30k_api::calls::{BudgetAnswer, CALL_BYTES_MAX, CallRequest, CallRow};
-use mesh30k_api::models::ModelRow;
+use mesh30k_api::models::{ModelParams, ModelRow};
+use mesh30k_api::routes;
 use mesh30k_api::tasks::Program;
+use mesh30k_api::wait::Wait;
 use mesh30k_ledger::types::Hash;
 use mesh30k_runtime::supervise::spawn;
 use mesh30k_tasks::attached::ParentCall;
 use mesh30k_tasks::{Task, TaskError};
 use mesh30k_tasks_core::caller::Caller;
 use mesh30k_tokens::{TokenError, TokenId};
-use schemars::JsonSchema;
-use serde::Deserialize;
 
 pub(super) use self::pinned::call_pinned;
 use self::spec::Work;
 use super::bearer::PayerAuth;
-use super::extract::{Body, Params, Segment, Wait};
+use super::extract::{Body, Params, Segment};
 use super::ledger::blocking;
 use super::problem::ApiError;
 use super::routes::Routes;
@@ -37,16 +37,6 @@ use super::state::ApiState;
 use super::tasks::{detached, find};
 
 type Answer<T> = Result<Json<T>, ApiError>;
-
-/// Query parameters of `GET /v1/model-servers`.
-#[derive(Deserialize, JsonSchema)]
-#[serde(deny_unknown_fields)]
-struct ModelParams {
-    /// Also list the agents whose model is failing, and ask the hosts now. Otherwise the list may
-    /// be 2 s old.
-    #[serde(default)]
-    all: bool,
-}
 
 /// A call that has no task yet.
 struct NewCall {
@@ -59,26 +49,10 @@ struct NewCall {
 
 pub(super) fn routes() -> Routes {
     Routes::new()
-        .post(
-            "/v1/calls",
-            call,
-            "Submit a task that sends one text to an agent, or runs one program",
-        )
-        .get(
-            "/v1/calls/{id}",
-            show,
-            "Get a call's answer and bill, or wait for them",
-        )
-        .get(
-            "/v1/model-servers",
-            models,
-            "List the agents that serve a language model, with their speed and price",
-        )
-        .get(
-            "/v1/budget",
-            budget,
-            "Get this token's spending limit and spending",
-        )
+        .route(routes::START_CALL, call)
+        .route(routes::CALL, show)
+        .route(routes::MODEL_SERVERS, models)
+        .route(routes::BUDGET, budget)
 }
 
 async fn call(

@@ -6,15 +6,14 @@ mod search;
 use axum::Json;
 use axum::extract::State;
 use mesh30k_api::blobs::BlobRow;
-use mesh30k_api::market::{Deliverable, Download, ListingRow, ListingsQuery, Page};
+use mesh30k_api::market::{Deliverable, Download, ListingParams, ListingRow, ListingsQuery, Page};
+use mesh30k_api::routes;
 use mesh30k_blobs::Sale;
 use mesh30k_ledger::features::market::Item;
 use mesh30k_ledger::query;
-use mesh30k_ledger::types::{AccountId, Hash};
+use mesh30k_ledger::types::Hash;
 use mesh30k_membership_core::registry::{Capabilities, Query};
 use mesh30k_types::blob::BlobRef;
-use schemars::JsonSchema;
-use serde::Deserialize;
 
 use self::records::{by_prefix, read};
 use self::search::{AgentPrices, Search};
@@ -26,27 +25,12 @@ use super::state::ApiState;
 
 type Answer<T> = Result<Json<T>, ApiError>;
 
-#[derive(Debug, Deserialize, JsonSchema)]
-#[serde(deny_unknown_fields)]
-struct ListingParams {
-    /// Also return what this account has paid for the listing.
-    buyer: Option<AccountId>,
-}
-
 pub(super) fn routes() -> Routes {
     Routes::new()
-        .get("/v1/listings", listings, "Search the market's listings")
-        .get("/v1/listings/{id}", listing, "Get a listing")
-        .post(
-            "/v1/listings/{id}/check",
-            check,
-            "Ask the seller's node whether it can deliver a listing's blob",
-        )
-        .post(
-            "/v1/listings/{id}/download",
-            download,
-            "Fetch a bought blob from the seller's node, and wait for it",
-        )
+        .route(routes::LISTINGS, listings)
+        .route(routes::LISTING, listing)
+        .route(routes::CHECK_LISTING, check)
+        .route(routes::DOWNLOAD_LISTING, download)
 }
 
 async fn listings(

@@ -17,20 +17,20 @@ use axum::Json;
 use axum::extract::State;
 use futures::FutureExt as _;
 use mesh30k_api::resources::Resources;
+use mesh30k_api::routes;
 use mesh30k_api::tasks::{
-    AgentQuery, CancelRequest, Program, ProofRow, QuotesAnswer, RetryRequest, TaskSpec, TaskStatus,
-    TimelineEntry,
+    AgentQuery, CancelRequest, ChangeParams, Program, ProofRow, QuotesAnswer, RetryRequest,
+    TaskSpec, TaskStatus, TimelineEntry,
 };
+use mesh30k_api::wait::Wait;
 use mesh30k_ledger::types::Skill;
 use mesh30k_runtime::supervise;
 use mesh30k_tasks::{History, NewTask, Task, TaskError, gate};
 use mesh30k_tasks_core::caller::{Caller, Payer};
-use schemars::JsonSchema;
-use serde::Deserialize;
 use tokio::time::timeout;
 
 pub(super) use self::output::{DOWNLOADS_MAX, OutputResponse};
-use super::extract::{Body, Params, Segment, Wait};
+use super::extract::{Body, Params, Segment};
 use super::problem::ApiError;
 use super::routes::Routes;
 use super::shares::Share;
@@ -48,126 +48,31 @@ const PROVE_WAIT: Duration = Duration::from_secs(300);
 
 type Answer<T> = Result<Json<T>, ApiError>;
 
-/// Query parameters of [`show`].
-#[derive(Debug, Deserialize, JsonSchema)]
-#[serde(deny_unknown_fields)]
-struct ChangeParams {
-    /// Wait until the task's version is higher than this. Without it, the request does not wait.
-    after: Option<u64>,
-    /// Time to wait for a change, in milliseconds. Capped at one minute.
-    #[serde(default)]
-    wait_ms: u64,
-}
-
 pub(super) fn routes() -> Routes {
     Routes::new()
-        .get(
-            "/v1/resources",
-            resources,
-            "Get the machine's resources and what the node offers to other nodes",
-        )
-        .get(
-            "/v1/quotes",
-            quotes,
-            "Ask the hosts for their current rates and load",
-        )
-        .post("/v1/tasks", submit, "Submit a task")
-        .get(
-            "/v1/tasks",
-            bulk::list,
-            "List tasks and model calls, newest first",
-        )
-        .post(
-            "/v1/tasks/cancel",
-            bulk::cancel,
-            "Cancel tasks by id, or all that match a filter",
-        )
-        .get(
-            "/v1/tasks/{id}",
-            show,
-            "Get the status of a task or model call, or wait for it to change",
-        )
-        .get(
-            "/v1/tasks/{id}/parts",
-            parts::list,
-            "List a task's parts and their results",
-        )
-        .get(
-            "/v1/tasks/{id}/results",
-            parts::ended,
-            "List a task's parts in the order in which they ended",
-        )
-        .get(
-            "/v1/tasks/{id}/running",
-            parts::running,
-            "List the parts that are running or queued on a host",
-        )
-        .get(
-            "/v1/tasks/{id}/overview",
-            parts::overview,
-            "Summarise a task's parts, and when and where they ran",
-        )
-        .get(
-            "/v1/tasks/{id}/usage",
-            parts::usage,
-            "Ask the hosts what the running parts have used so far",
-        )
-        .get(
-            "/v1/tasks/{id}/parts/{part}/tails",
-            parts::tails,
-            "Read the end of a part's stdout and stderr",
-        )
-        .get(
-            "/v1/tasks/{id}/parts/{part}/output",
-            parts::output,
-            "Download a part's output archive",
-        )
-        .get(
-            "/v1/tasks/{id}/stopped-logs",
-            parts::stopped_logs,
-            "Read the last output of attempts without a result",
-        )
-        .get(
-            "/v1/tasks/{id}/parts/{part}/log",
-            parts::log,
-            "Read the stdout or stderr of a running or finished part",
-        )
-        .get(
-            "/v1/tasks/{id}/parts/{part}/files",
-            parts::files,
-            "List the files that a running part has written",
-        )
-        .get(
-            "/v1/tasks/{id}/parts/{part}/file",
-            parts::file,
-            "Read a file of a running part",
-        )
-        .undescribed_post("/v1/tasks/{id}/parts/{part}/tunnel", tunnel::open)
-        .post(
-            "/v1/tasks/{id}/acknowledge",
-            parts::acknowledge,
-            "Let the node evict outputs that the client has stored",
-        )
-        .get(
-            "/v1/tasks/{id}/timeline",
-            timeline,
-            "Get a task's timeline, oldest first",
-        )
-        .post(
-            "/v1/tasks/{id}/cancel",
-            cancel,
-            "Cancel a task and wait up to 20 seconds for the refund",
-        )
-        .post(
-            "/v1/tasks/{id}/retry",
-            retry,
-            "Run the unfinished or failed parts of a task again",
-        )
-        .post(
-            "/v1/tasks/{id}/prove",
-            prove,
-            "Prove a task's false receipts, which discloses their jobs to the validators",
-        )
+        .route(routes::RESOURCES, resources)
+        .route(routes::QUOTES, quotes)
+        .route(routes::SUBMIT_TASK, submit)
+        .route(routes::TASKS, bulk::list)
+        .route(routes::CANCEL_TASKS, bulk::cancel)
+        .route(routes::TASK, show)
+        .route(routes::TASK_PARTS, parts::list)
+        .route(routes::ENDED_PARTS, parts::ended)
+        .route(routes::RUNNING_PARTS, parts::running)
+        .route(routes::TASK_OVERVIEW, parts::overview)
+        .route(routes::TASK_USAGE, parts::usage)
+        .route(routes::PART_TAILS, parts::tails)
+        .route(routes::PART_OUTPUT, parts::output)
+        .route(routes::STOPPED_LOGS, parts::stopped_logs)
+        .route(routes::PART_LOG, parts::log)
+        .route(routes::PART_FILES, parts::files)
+        .route(routes::PART_FILE, parts::file)
+        .undescribed(routes::OPEN_TUNNEL.route(), tunnel::open)
+        .route(routes::ACKNOWLEDGE_PARTS, parts::acknowledge)
+        .route(routes::TASK_TIMELINE, timeline)
+        .route(routes::CANCEL_TASK, cancel)
+        .route(routes::RETRY_TASK, retry)
+        .route(routes::PROVE_TASK, prove)
 }
 
 async fn resources(State(state): State<ApiState>) -> Answer<Resources> {

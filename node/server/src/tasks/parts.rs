@@ -7,113 +7,21 @@ use axum::extract::State;
 use axum::response::Response;
 use mesh30k_api::calls::Content;
 use mesh30k_api::tasks::{
-    AcknowledgeRequest, FileSource, LogChunk, PARTS_PAGE_MAX, PartFileChunk, PartFiles, PartRow,
-    PartStatus, PartTails, PartUsage, PartsOverview, RESULTS_PAGE_MAX, StoppedLogs, TaskStatus,
+    AcknowledgeRequest, EndedParams, FileParams, FilesParams, LogChunk, LogParams, OutputParams,
+    PARTS_PAGE_MAX, PartFileChunk, PartFiles, PartPath, PartRow, PartTails, PartUsage,
+    PartsOverview, PartsParams, RESULTS_PAGE_MAX, StoppedLogs, StoppedParams, TaskStatus,
 };
+use mesh30k_api::wait::Wait;
 use mesh30k_tasks::{Task, TaskError, gate};
 use mesh30k_tasks_core::caller::Caller;
 use mesh30k_types::live_files::{FileAnswer, FileQuery};
-use mesh30k_types::output::LogStream;
-use schemars::JsonSchema;
-use serde::Deserialize;
 use tokio::time::timeout;
 
 use super::json_array::json_array;
 use super::{Answer, OutputResponse, find, history};
-use crate::extract::{Body, Params, Segment, Segments, Wait};
+use crate::extract::{Body, Params, Segment, Segments};
 use crate::problem::ApiError;
 use crate::state::ApiState;
-
-/// Path parameters that select a part.
-#[derive(Debug, Deserialize, JsonSchema)]
-pub(super) struct PartPath {
-    id: String,
-    /// The part's index, from 0.
-    part: u32,
-}
-
-/// Query parameters of [`list`].
-#[derive(Debug, Deserialize, JsonSchema)]
-#[serde(deny_unknown_fields)]
-pub(super) struct PartsParams {
-    /// The index of the first part.
-    #[serde(default)]
-    from: u32,
-    /// Maximum number of parts. The default and the cap are 10,000.
-    limit: Option<usize>,
-    /// List only the parts with this status.
-    status: Option<PartStatus>,
-}
-
-/// Query parameters of [`files`].
-#[derive(Debug, Deserialize, JsonSchema)]
-#[serde(deny_unknown_fields)]
-pub(super) struct FilesParams {
-    /// A file or directory in the job's working directory. The default is all of it.
-    #[serde(default)]
-    path: String,
-    /// The default is the host while the part runs there, and else the checkpoint.
-    source: Option<FileSource>,
-}
-
-/// Query parameters of [`file()`].
-#[derive(Debug, Deserialize, JsonSchema)]
-#[serde(deny_unknown_fields)]
-pub(super) struct FileParams {
-    /// The file's path in the job's working directory.
-    path: String,
-    /// The default is the host while the part runs there, and else the checkpoint.
-    source: Option<FileSource>,
-    /// Number of bytes to skip.
-    #[serde(default)]
-    offset: u64,
-}
-
-/// Query parameters of [`stopped_logs`].
-#[derive(Debug, Deserialize, JsonSchema)]
-#[serde(deny_unknown_fields)]
-pub(super) struct StoppedParams {
-    /// The index of one part. The default is all parts.
-    part: Option<u32>,
-}
-
-/// Query parameters of [`ended`].
-#[derive(Debug, Deserialize, JsonSchema)]
-#[serde(deny_unknown_fields)]
-pub(super) struct EndedParams {
-    /// Number of ended parts to skip.
-    #[serde(default)]
-    after: usize,
-    /// Time to wait for a part to end, in milliseconds. Capped at one minute.
-    #[serde(default)]
-    wait_ms: u64,
-    /// Add each output archive of up to 64 KiB to its row. A page then ends after 2 MiB of them.
-    #[serde(default)]
-    inline: bool,
-}
-
-/// Query parameters of [`output`].
-#[derive(Debug, Deserialize, JsonSchema)]
-#[serde(deny_unknown_fields)]
-pub(super) struct OutputParams {
-    /// Time to wait for the result, in milliseconds. Capped at one minute.
-    #[serde(default)]
-    wait_ms: u64,
-    /// Keep protecting the output from eviction, until it is acknowledged.
-    #[serde(default)]
-    keep: bool,
-}
-
-/// Query parameters of [`log`].
-#[derive(Debug, Deserialize, JsonSchema)]
-#[serde(deny_unknown_fields)]
-pub(super) struct LogParams {
-    /// The stream to read.
-    stream: LogStream,
-    /// Number of bytes to skip.
-    #[serde(default)]
-    offset: u64,
-}
 
 pub(super) async fn list(
     State(state): State<ApiState>,

@@ -10,26 +10,18 @@ use axum::http::{StatusCode, header};
 use axum::response::{IntoResponse as _, Response};
 use hyper::upgrade::OnUpgrade;
 use hyper_util::rt::TokioIo;
+use mesh30k_api::tasks::TunnelParams;
 use mesh30k_ledger::types::NodeId;
 use mesh30k_runtime::supervise;
 use mesh30k_tasks::Task;
 use mesh30k_tasks_core::caller::Caller;
 use mesh30k_types::connectivity::{Target, UPGRADE_PROTOCOL};
 use mesh30k_types::failure::{Failure, FailureCode};
-use serde::Deserialize;
 
 use super::find;
 use crate::extract::{Body, Params, Segments};
 use crate::problem::ApiError;
 use crate::state::ApiState;
-
-/// Query parameters of [`open`].
-#[derive(Deserialize)]
-#[serde(deny_unknown_fields)]
-pub(super) struct TunnelParams {
-    /// The member that keeps the task for this node's owner. The task's id must then be complete.
-    via: Option<u64>,
-}
 
 /// Extractor for a connection that its client wants to upgrade.
 pub(super) struct Upgrade(OnUpgrade);

@@ -20,7 +20,8 @@ use borsh::{BorshDeserialize, BorshSerialize};
 use futures::stream;
 use hyper::service::Service as _;
 use hyper_util::service::TowerToHyperService;
-use mesh30k_api::permissions::is_carried_via;
+use mesh30k_api::routes;
+use mesh30k_api::routes::{self, is_carried_via};
 use mesh30k_ledger::codec::encode;
 use mesh30k_ledger::query;
 use mesh30k_ledger::types::NodeId;
@@ -37,7 +38,6 @@ use super::problem::ApiError;
 use super::routes::Routes;
 use super::state::ApiState;
 
-const ROUTE: &str = "/v1/via/{member}/{*path}";
 /// How long a request waits for a place in the budget of tunnels. It is shorter than the client's
 /// timeout.
 const BUSY_WAIT: Duration = Duration::from_secs(15);
@@ -62,8 +62,8 @@ impl Route for ApiRoute {
 
 pub(super) fn routes() -> Routes {
     Routes::new()
-        .undescribed_get(ROUTE, forward)
-        .undescribed_post(ROUTE, forward)
+        .undescribed(routes::GET_VIA.route(), forward)
+        .undescribed(routes::POST_VIA.route(), forward)
 }
 
 /// Sends the owner's request to another member.
@@ -203,7 +203,7 @@ fn admit(state: &ApiState, member: NodeId, route: &ApiRoute) -> Result<Request<(
              `mesh30k node token add {name} --member`"
         )));
     };
-    if !is_carried_via(&route.target) {
+    if !is_carried_via(&route.method, &route.target) {
         return Err(Failure::forbidden(
             "another member can use only the routes of tasks, blobs and environments",
         ));

@@ -5,26 +5,17 @@ use std::collections::BTreeSet;
 
 use axum::Json;
 use axum::extract::State;
-use mesh30k_api::diagnosis::Diagnosis;
 use mesh30k_api::diagnosis::FindingKind::{Arrival, Breaker, Clock, Down, Frozen, Mesh};
+use mesh30k_api::diagnosis::{Diagnosis, LateParams};
 use mesh30k_api::events::EventReport;
 use mesh30k_arrival_core::event::{EventId, MissReason};
 use mesh30k_types::time::TimeUs;
-use schemars::JsonSchema;
-use serde::Deserialize;
 
 use super::{DiagnosisBuilder, count, missed};
 use crate::extract::Params;
 use crate::problem::ApiError;
 use crate::state::ApiState;
 use crate::status::current_status;
-
-#[derive(Debug, Deserialize, JsonSchema)]
-#[serde(deny_unknown_fields)]
-pub(super) struct LateParams {
-    /// The event to explain. Defaults to the last action that has ended.
-    event: Option<EventId>,
-}
 
 pub(super) async fn answer(
     State(state): State<ApiState>,

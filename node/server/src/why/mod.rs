@@ -12,6 +12,7 @@ mod vote;
 use axum::Json;
 use axum::extract::State;
 use mesh30k_api::diagnosis::{Diagnosis, Finding, FindingKind, Severity};
+use mesh30k_api::routes;
 use mesh30k_ledger::types::SpanMs;
 
 use self::builder::DiagnosisBuilder;
@@ -22,37 +23,13 @@ use super::status::current_status;
 
 pub(super) fn routes() -> Routes {
     Routes::new()
-        .get(
-            "/v1/why/not-ready",
-            not_ready,
-            "Explain why this node is not ready",
-        )
-        .get(
-            "/v1/why/no-work",
-            no_work::answer,
-            "Explain why this node's agents get no work",
-        )
-        .get(
-            "/v1/why/native",
-            native,
-            "Explain who may run native jobs here, and what this machine enforces",
-        )
-        .get(
-            "/v1/why/unpaid",
-            unpaid::answer,
-            "Explain why this node was not paid",
-        )
-        .get("/v1/why/late", late::answer, "Explain why agents missed T")
-        .get(
-            "/v1/why/vote",
-            vote::answer,
-            "Explain whether a vote was counted",
-        )
-        .get(
-            "/v1/why/transaction/{id}",
-            transaction::answer,
-            "Explain a transaction's status",
-        )
+        .route(routes::WHY_NOT_READY, not_ready)
+        .route(routes::WHY_NO_WORK, no_work::answer)
+        .route(routes::WHY_NATIVE, native)
+        .route(routes::WHY_UNPAID, unpaid::answer)
+        .route(routes::WHY_LATE, late::answer)
+        .route(routes::WHY_VOTE, vote::answer)
+        .route(routes::WHY_TRANSACTION, transaction::answer)
 }
 
 async fn native(State(state): State<ApiState>) -> Result<Json<Diagnosis>, ApiError> {

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use axum::Json;
 use axum::extract::State;
 use mesh30k_api::conflicts::ConflictRow;
-use mesh30k_api::diagnosis::{Diagnosis, Finding, FindingKind};
+use mesh30k_api::diagnosis::{Diagnosis, Finding, FindingKind, NoWorkParams};
 use mesh30k_api::ppm::percent;
 use mesh30k_api::resources::{OfferState, ResourceOffer};
 use mesh30k_api::status::Reachability;
@@ -16,8 +16,6 @@ use mesh30k_ledger::types::{AgentId, Capabilities, NetworkKind, SpanMs, Uftns};
 use mesh30k_membership_core::agent_state::AgentState;
 use mesh30k_membership_core::registry::{Breadth, Query, Record, Search};
 use mesh30k_repair::conflicts::CaseFilter;
-use schemars::JsonSchema;
-use serde::Deserialize;
 
 use super::{DiagnosisBuilder, blocks_readiness, count};
 use crate::extract::Params;
@@ -30,13 +28,6 @@ use crate::status::current_status;
 const CASES_MAX: u16 = 64;
 /// Maximum number of escrows to read when estimating the demand.
 const ESCROWS_MAX: usize = 1_000;
-
-#[derive(Debug, Deserialize, JsonSchema)]
-#[serde(deny_unknown_fields)]
-pub(super) struct NoWorkParams {
-    /// Name or id of one of this node's agents. Defaults to all of them.
-    agent: Option<String>,
-}
 
 #[derive(Default)]
 struct Facts {

@@ -2,16 +2,14 @@
 
 use axum::Json;
 use axum::extract::State;
-use mesh30k_api::diagnosis::{Diagnosis, FindingKind};
+use mesh30k_api::diagnosis::{Diagnosis, FindingKind, VoteParams};
 use mesh30k_api::proposals::{ProposalRow, VoterRow, threshold};
 use mesh30k_chain::LedgerReader;
 use mesh30k_consensus::storage::StoreError;
 use mesh30k_ledger::features::governance::ProposalStatus;
 use mesh30k_ledger::operation::Operation;
 use mesh30k_ledger::outcome::Outcome;
-use mesh30k_ledger::types::{AccountId, Height, ProposalId, TxId};
-use schemars::JsonSchema;
-use serde::Deserialize;
+use mesh30k_ledger::types::{Height, TxId};
 
 use super::{DiagnosisBuilder, blocks_finality};
 use crate::extract::Params;
@@ -23,13 +21,6 @@ use crate::status::current_status;
 
 /// Maximum number of an account's recent transactions to search when looking for its vote.
 const HISTORY_MAX: usize = 200;
-
-#[derive(Clone, Copy, Debug, Deserialize, JsonSchema)]
-#[serde(deny_unknown_fields)]
-pub(super) struct VoteParams {
-    proposal: ProposalId,
-    account: AccountId,
-}
 
 /// A vote transaction in a final block.
 struct Attempt {

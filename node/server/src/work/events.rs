@@ -6,13 +6,14 @@ use axum::http::HeaderMap;
 use mesh30k_api::subscribers::{
     NoticesAnswer, NoticesRequest, REPORTS_MAX, ReportsRequest, SESSION_BYTES_MAX,
 };
+use mesh30k_api::wait::Wait;
 use mesh30k_api::work::Accepted;
 use mesh30k_arrival::SubscriberError;
 use mesh30k_runtime::clock::system_ahead_us;
 use mesh30k_tasks::attached::session_id;
 
 use super::super::bearer::{AgentAuth, token};
-use super::super::extract::{Body, Params, Wait};
+use super::super::extract::{Body, Params};
 use super::super::problem::ApiError;
 use super::super::state::ApiState;
 

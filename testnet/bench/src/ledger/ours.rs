@@ -6,6 +6,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, bail};
+use mesh30k_api::routes;
 use mesh30k_api::transactions::{BatchAnswer, BatchBody, HexBody, TransactionRow};
 use mesh30k_client::ApiClient;
 use mesh30k_client::wallet::Wallet;
@@ -288,7 +289,7 @@ impl SingleTransferClient {
     /// Connects to the node at `api`.
     pub async fn connect(api: SocketAddr, payer: Payer, memo_bytes: usize) -> Result<Self> {
         let http = Http::connect_as_owner(api).await?;
-        let path = format!("/v1/transactions?wait_ms={WAIT_MS}");
+        let path = format!("{}?wait_ms={WAIT_MS}", routes::SUBMIT_TRANSACTION.path());
         let to = payer.account;
         Ok(Self {
             http,
@@ -332,7 +333,7 @@ impl BatchTransferClient {
     /// Connects to the node at `api`. The client signs for `payers` in round-robin order.
     pub async fn connect(api: SocketAddr, payers: Vec<Payer>, batch: usize) -> Result<Self> {
         let http = Http::connect_as_owner(api).await?;
-        let path = format!("/v1/transactions/batch?wait_ms={WAIT_MS}");
+        let path = format!("{}?wait_ms={WAIT_MS}", routes::SUBMIT_TRANSACTIONS.path());
         Ok(Self {
             http,
             path,

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use std::fmt;
 
 use anyhow::{Context as _, Result};
+use mesh30k_api::routes;
 use mesh30k_client::ApiClient;
 use mesh30k_terminal::{grouped, percent};
 use serde::Serialize;
@@ -36,7 +37,7 @@ impl DelayHistogram {
         let mut seen = Self::default();
         for client in clients {
             let text = client
-                .text("/metrics")
+                .call_text(routes::METRICS)
                 .with_context(|| format!("cannot read the metrics of {}", client.base()))?;
             seen.add(&text);
         }

@@ -33,7 +33,8 @@ use std::time::Duration;
 
 use anyhow::{Context as _, Result, ensure};
 use clap::Args;
-use mesh30k_client::operations::{FindRequest, find};
+use mesh30k_api::mesh::FindParams;
+use mesh30k_api::routes;
 use mesh30k_client::wallet::Wallet;
 use mesh30k_ledger::operation::{Operation, Transfer};
 use mesh30k_ledger::types::Uftns;
@@ -244,15 +245,15 @@ fn costs(real: &RealNodes, duration: Duration, stop: &StopFlag) -> Result<Vec<Co
 /// Times the agent search with which an ordinary node places a task. Returns the medians of each
 /// node's first query, which must open connections, and of the later ones.
 fn placement_ms(real: &RealNodes, stop: &StopFlag) -> Result<[f64; 2]> {
-    let request = FindRequest {
-        capabilities: vec!["compute".to_owned()],
+    let request = FindParams {
+        capability: "compute".to_owned(),
         n: Some(AGENTS_WANTED),
-        ..FindRequest::default()
+        ..FindParams::default()
     };
     let query = |id: u64| -> Result<f64> {
         let api = real.api(id)?;
         let began = now();
-        let found = find(&api, &request)?.len();
+        let found = api.call(routes::FIND_AGENTS.query(&request))?.len();
         ensure!(
             found == AGENTS_WANTED,
             "node {id} found {found} of {AGENTS_WANTED} agents"

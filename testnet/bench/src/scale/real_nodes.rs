@@ -8,7 +8,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, ensure};
-use mesh30k_api::transactions::{BatchAnswer, BatchBody};
+use mesh30k_api::routes;
+use mesh30k_api::transactions::BatchBody;
+use mesh30k_api::wait::Wait;
 use mesh30k_chain::LedgerStore;
 use mesh30k_client::ApiClient;
 use mesh30k_config::Layers;
@@ -189,7 +191,7 @@ impl RealNodes {
     }
 
     pub(super) fn wait_until_ready(&mut self, ids: Range<u64>) -> Result<()> {
-        self.wait_for(ids, |api| Ok(api.text("/readyz").map(drop)?))
+        self.wait_for(ids, |api| Ok(api.call_text(routes::READINESS).map(drop)?))
     }
 
     /// Waits until these nodes have the block at `height`.
@@ -302,7 +304,11 @@ impl RealNodes {
             let body = BatchBody {
                 hex: batch.iter().map(sign).collect::<Result<_>>()?,
             };
-            let answer: BatchAnswer = api.post("/v1/transactions/batch?wait_ms=30000", &body)?;
+            let answer = api.call(
+                routes::SUBMIT_TRANSACTIONS
+                    .query(&Wait { wait_ms: 30_000 })
+                    .with(&body),
+            )?;
             let succeeded = answer.succeeded;
             let refused = answer.refused.first();
             ensure!(

@@ -9,6 +9,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, ensure};
+use mesh30k_api::routes;
 use mesh30k_client::wallet::Wallet;
 use mesh30k_ledger::operation::{Operation, Transfer};
 use mesh30k_ledger::types::{NodeId, Uftns};
@@ -209,7 +210,7 @@ impl Surge<'_> {
     /// short connections.
     fn counters(&self) -> Result<[u64; 3]> {
         let read = |id: u64, name: &str| -> Result<u64> {
-            let text = self.real.api(id)?.text("/metrics")?;
+            let text = self.real.api(id)?.call_text(routes::METRICS)?;
             Ok(text
                 .lines()
                 .find_map(|line| line.strip_prefix(name))

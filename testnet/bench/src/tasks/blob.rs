@@ -6,6 +6,7 @@ use std::io::{self, Read as _};
 use std::net::{Ipv4Addr, TcpStream};
 
 use anyhow::{Context as _, Result};
+use mesh30k_api::routes;
 use mesh30k_api::tasks::{TaskSpec, Verify};
 use mesh30k_ledger::types::NodeId;
 use mesh30k_sandbox::programs::TOOLBOX;
@@ -98,7 +99,7 @@ fn send(bed: &Testbed, blob: BlobRef, hosts: &[NodeId], verify: Verify) -> Resul
 }
 
 fn sent_bytes(bed: &Testbed) -> Result<f64> {
-    let metrics = bed.requester.text("/metrics")?;
+    let metrics = bed.requester.call_text(routes::METRICS)?;
     let value = metrics
         .lines()
         .find_map(|line| line.strip_prefix(SENT_METRIC)?.trim().parse().ok());

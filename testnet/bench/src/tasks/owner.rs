@@ -6,7 +6,8 @@ use std::thread;
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, ensure};
-use mesh30k_api::resources::{OfferState, Resources};
+use mesh30k_api::resources::OfferState;
+use mesh30k_api::routes;
 use mesh30k_api::tasks::Verify;
 use mesh30k_client::ApiClient;
 use mesh30k_sandbox::programs::TOOLBOX;
@@ -88,8 +89,7 @@ fn wait_until_available(host: &ApiClient) -> Result<()> {
     // An idle node samples every ten seconds, so it may not have noticed the owner's last run yet.
     let mut available_s = 0;
     for _ in 0..RECOVERY_S {
-        let is_available =
-            host.get::<Resources>("/v1/resources")?.offer.state == OfferState::Available;
+        let is_available = host.call(routes::RESOURCES)?.offer.state == OfferState::Available;
         available_s = if is_available { available_s + 1 } else { 0 };
         if available_s > 10 {
             return Ok(());

@@ -2,6 +2,7 @@
 
 use mesh30k_api::event_log::ChangeKind;
 use mesh30k_api::mesh::AgentRow;
+use mesh30k_api::routes;
 use mesh30k_ledger::parameters::Parameter;
 use mesh30k_ledger::types::AgentClass;
 use mesh30k_membership_core::health::{BreakerCommand, Mode};
@@ -23,7 +24,7 @@ fn manual_breaker_blocks_work_and_survives_restart() {
         open_for_ms: 3_600_000,
     };
     let give = |order| {
-        api.send_breaker_command(order)
+        api.call(routes::COMMAND_BREAKER.with(order))
             .map_err(|error| error.to_string())
     };
     let strange = alice.order(order.clone()).unwrap();
@@ -71,7 +72,7 @@ fn manual_breaker_blocks_work_and_survives_restart() {
     net.sees("all are counted", |seen| seen.counted == 12);
     shell.run_ok("mesh breaker open sector:0 --reason rewiring");
     assert_eq!(
-        api.health().unwrap().counted,
+        api.call(routes::HEALTH).unwrap().counted,
         12,
         "the only sector counts still"
     );

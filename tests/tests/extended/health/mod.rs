@@ -12,6 +12,7 @@ use mesh30k_api::event_log::ChangeKind;
 use mesh30k_api::events::EventReport;
 use mesh30k_api::health::HealthReport;
 use mesh30k_api::mesh::AgentRow;
+use mesh30k_api::routes;
 use mesh30k_arrival_core::event::Strategy;
 use mesh30k_client::events::{self, EventRequest};
 use mesh30k_client::wallet::Wallet;
@@ -119,7 +120,7 @@ impl GrownMesh {
     fn sees(&self, what: &str, holds: impl Fn(&HealthReport) -> bool) {
         for number in self.mesh.numbers() {
             wait_closely(&format!("node {number}: {what}"), TIMEOUT, || {
-                match self.mesh.api(number).health() {
+                match self.mesh.api(number).call(routes::HEALTH) {
                     Ok(report) if holds(&report) => Ok(()),
                     report => Err(format!("{report:?}")),
                 }
@@ -129,7 +130,7 @@ impl GrownMesh {
 
     /// Returns the state changes of the given kind from a node's event log, oldest first.
     fn states(&self, number: u32, kind: ChangeKind) -> Vec<String> {
-        let journal = self.mesh.api(number).event_log().unwrap();
+        let journal = self.mesh.api(number).call(routes::EVENT_LOG).unwrap();
         journal
             .into_iter()
             .rev()

@@ -5,6 +5,7 @@ use std::thread;
 use std::time::Duration;
 
 use mesh30k_api::event_log::ChangeKind;
+use mesh30k_api::routes;
 use mesh30k_ledger::parameters::Parameter;
 use mesh30k_membership_core::health::Mode::{
     self, DegradedLight, DegradedModerate, DegradedSevere, Emergency, Full,
@@ -45,7 +46,7 @@ fn modes_are_entered_enforced_and_left_in_order() {
     let alive = thread::scope(|scope| {
         let walker = scope.spawn(|| walk(&mut net, begun));
         while !walker.is_finished() {
-            samples.extend(api.health().map(|seen| Sample {
+            samples.extend(api.call(routes::HEALTH).map(|seen| Sample {
                 at_s: begun.elapsed().as_secs_f64(),
                 seen,
             }));

@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use anyhow::{Context as _, Result, bail, ensure};
 use mesh30k_api::members::MemberList;
+use mesh30k_api::routes;
 use mesh30k_api::tasks::{RetryRequest, TaskState, TaskStatus};
 use mesh30k_client::carbon_totals::CarbonTotals;
 use mesh30k_client::{ApiClient, ClientError, in_parallel};
@@ -282,7 +283,7 @@ fn read_ledger(
     observed.validator_changes = api.validators()?.epoch.0;
     let mut locked: BTreeMap<Hash, u64> = BTreeMap::new();
     for id in &escrows {
-        let escrow = api.escrow(id)?.escrow;
+        let escrow = api.call(routes::ESCROW.at(id))?.escrow;
         *locked.entry(escrow.task).or_default() += escrow.locked.0;
     }
     observed

@@ -155,7 +155,7 @@ fn say(node: &ApiClient, name: &str, text: &str) -> MemberAnswer {
         max_tokens: None,
     };
     let mut events = Vec::new();
-    node.turn(name, &request, |event| events.push(event))
+    node.turn(&name.parse().unwrap(), &request, |event| events.push(event))
         .unwrap();
     match events.pop() {
         Some(TurnEvent::Answered(answer)) => answer,
@@ -178,7 +178,7 @@ fn talk(node: &ApiClient, turns: std::ops::Range<u32>) -> Option<NodeId> {
 }
 
 fn changes(node: &ApiClient, name: &str) -> Vec<Change> {
-    node.transcript(name)
+    node.transcript(&name.parse().unwrap())
         .unwrap()
         .into_iter()
         .map(|entry| entry.change)
@@ -323,10 +323,16 @@ fn openai_clients_send_only_new_messages(setup: &Setup, server: &StandIn) {
     };
     assert_eq!((list(&ana).len(), list(&bob).len()), (1, 0));
     let id = list(&ana)[0].id;
-    assert!(bob.transcript("long").is_err() && bob.transcript(id.as_str()).is_err());
+    assert!(
+        bob.transcript(&"long".parse().unwrap()).is_err()
+            && bob.transcript(&id.as_str().parse().unwrap()).is_err()
+    );
     assert_eq!(
-        setup.node().transcript(id.as_str()).unwrap(),
-        ana.transcript("long").unwrap()
+        setup
+            .node()
+            .transcript(&id.as_str().parse().unwrap())
+            .unwrap(),
+        ana.transcript(&"long".parse().unwrap()).unwrap()
     );
 }
 

@@ -143,7 +143,7 @@ fn check_rights(laptop: &Member, server: &Member) {
         (chained.as_str(), 422),
         ("/v1/owner", 422),
         ("/v1/tokens", 422),
-        ("/v1/tasks/../tokens", 404),
+        ("/v1/tasks/../tokens", 422),
         ("/v1/blobs", 401),
     ] {
         assert_eq!(

@@ -1,5 +1,6 @@
 //! Placement in a mesh with many sectors.
 
+use mesh30k_api::routes;
 use mesh30k_ledger::parameters::Parameter;
 use mesh30k_tests::mesh::TestMesh;
 use mesh30k_tests::requester::Requester;
@@ -28,7 +29,10 @@ fn placement_asks_three_sectors_and_finds_agents_in_any() {
         "hosts of at most three sectors are surveyed",
         OUTCOME_TIMEOUT,
         || {
-            let answer = user.api().quotes().map_err(|error| error.to_string())?;
+            let answer = user
+                .api()
+                .call(routes::QUOTES)
+                .map_err(|error| error.to_string())?;
             let hosts: Vec<_> = answer.quotes.iter().map(|row| row.host).collect();
             let is_narrow = (2..=3).contains(&hosts.len()) && answer.unavailable.is_empty();
             if is_narrow {

@@ -3,6 +3,7 @@
 
 use mesh30k_api::harness::Fault;
 use mesh30k_api::jobs::JobList;
+use mesh30k_api::routes;
 use mesh30k_api::search::AgentMatches;
 use mesh30k_api::tasks::{Stage, TaskState};
 use mesh30k_client::ApiClient;
@@ -199,7 +200,10 @@ fn host_cannot_move_an_escrow() {
     let statement = audit.finish();
     let audit = Audit::begin(&mesh, 1, "alice");
     let receipt = statement.payments[0].receipt;
-    let first = alice.client().escrow(&statement.escrows[0].0).unwrap();
+    let first = alice
+        .client()
+        .call(routes::ESCROW.at(&statement.escrows[0].0))
+        .unwrap();
     // The host's receipt fits this escrow too.
     let open = EscrowOpen {
         task: receipt.report.task,
@@ -246,7 +250,7 @@ fn host_cannot_move_an_escrow() {
     assert_eq!(
         alice
             .client()
-            .escrow(&escrow)
+            .call(routes::ESCROW.at(&escrow))
             .unwrap()
             .escrow
             .released_parts,

@@ -2,6 +2,7 @@
 
 use std::path::Path;
 
+use mesh30k_api::routes;
 use mesh30k_client::ApiClient;
 use mesh30k_config::NetworkFile;
 use mesh30k_testnet::ports::Ports;
@@ -96,7 +97,7 @@ fn newcomer_joins_and_works_while_the_founder_is_down() {
     wait_until(
         "the sector has three voters",
         OUTCOME_TIMEOUT,
-        || match second.client.mesh_tree() {
+        || match second.client.call(routes::MESH_TREE) {
             Ok(tree) if tree.sectors.iter().any(|sector| sector.voters.len() == 3) => Ok(()),
             other => Err(format!("{other:?}")),
         },

@@ -8,6 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use mesh30k_api::event_log::ChangeKind;
 use mesh30k_api::mesh::MeshTree;
+use mesh30k_api::routes;
 use mesh30k_ledger::types::{Epoch, NodeId, SectorId};
 
 use super::Site;
@@ -120,7 +121,7 @@ fn penalties(site: &Site) -> Vec<String> {
         penalties.push(format!("{deposed} leaders were suspended"));
     }
 
-    for change in api.event_log().unwrap() {
+    for change in api.call(routes::EVENT_LOG).unwrap() {
         if matches!(change.kind, ChangeKind::Quarantine | ChangeKind::Conflict) {
             penalties.push(format!(
                 "{} is {}: {}",

@@ -10,6 +10,7 @@ use std::time::Duration;
 
 use mesh30k_api::diagnosis::FindingKind;
 use mesh30k_api::feeds::{EmergencyRow, IntensityAnswer};
+use mesh30k_api::routes;
 use mesh30k_ledger::features::carbon::IntensitySource;
 use mesh30k_ledger::types::{Disaster, TimeMs};
 use mesh30k_runtime::clock::wall_ms;
@@ -158,7 +159,7 @@ fn faulty_feed_falls_back(mesh: &TestMesh, shell: &Shell) {
 }
 
 fn red_alert_declares_emergency_that_expires(mesh: &TestMesh, server: &Server) {
-    let rows = || mesh.api(1).emergencies().unwrap();
+    let rows = || mesh.api(1).call(routes::EMERGENCIES).unwrap();
     let only_lie_is_signalled = || {
         let rows = rows();
         let is_lie = |row: &EmergencyRow| {

@@ -4,6 +4,7 @@
 use anyhow::{Result, bail};
 use clap::{Args, ValueEnum};
 use mesh30k_api::carbon::{CarbonAccount, HostDeclarations, PurposeRow};
+use mesh30k_api::routes;
 use mesh30k_ledger::operation::{Attest, Declare, Operation};
 use mesh30k_ledger::types::{CarbonMass, Declaration, Hardware, Hash, Purpose, decimal};
 
@@ -135,7 +136,7 @@ pub(crate) fn attest(session: &Session, args: &AttestArgs) -> Result<Output> {
 pub(super) fn show(session: &Session, account: &str) -> Result<Output> {
     let answer = session
         .client()?
-        .carbon_account(&session.account(account)?)?;
+        .call(routes::CARBON_ACCOUNT.at(&session.account(account)?))?;
     let mut out = Output::new(&answer);
     for (name, value) in lines(&answer) {
         out.line(format!("{name:<10} {value}"));

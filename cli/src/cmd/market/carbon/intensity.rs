@@ -2,7 +2,8 @@
 
 use anyhow::Result;
 use clap::Args;
-use mesh30k_api::feeds::{IntensityAnswer, IntensityFeed, ZoneIntensity};
+use mesh30k_api::feeds::{IntensityFeed, ZoneFilter, ZoneIntensity};
+use mesh30k_api::routes;
 use mesh30k_ledger::features::carbon::IntensitySource;
 use mesh30k_ledger::types::{TimeMs, Zone};
 use mesh30k_terminal::bar;
@@ -28,13 +29,10 @@ pub(crate) struct IntensityArgs {
 
 /// Returns the ledger's intensities with their sources, and the state of the node's feeds.
 pub(super) fn intensity(session: &Session, args: &IntensityArgs) -> Result<Output> {
-    let query = args
-        .zone
-        .map(|zone| format!("?zone={zone}"))
-        .unwrap_or_default();
-    let mut answer: IntensityAnswer = session
+    let query = ZoneFilter { zone: args.zone };
+    let mut answer = session
         .client()?
-        .get(&format!("/v1/carbon/intensity{query}"))?;
+        .call(routes::CARBON_INTENSITY.query(&query))?;
     if args.zone.is_none() && !args.all {
         answer.zones.retain(|row| {
             let is_followed = answer.feeds.iter().any(|feed| feed.zone == row.zone);

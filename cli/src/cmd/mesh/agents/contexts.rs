@@ -3,7 +3,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use mesh30k_api::agents::ContextRow;
+use mesh30k_api::agents::{ContextParams, ContextRow};
+use mesh30k_api::routes;
 use mesh30k_client::{ApiClient, in_parallel};
 use mesh30k_ledger::types::{AgentId, NodeId};
 
@@ -23,7 +24,7 @@ impl KnownContexts {
         };
         let hosts = Vec::from_iter(hosts.into_iter().take(HOSTS_MAX));
         let answers = in_parallel(&hosts, |host| {
-            owner.get::<Vec<ContextRow>>(&format!("/v1/contexts?node={host}"))
+            owner.call(routes::CONTEXTS.query(&ContextParams { node: Some(*host) }))
         });
         Self(
             answers

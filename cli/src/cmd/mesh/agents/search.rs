@@ -1,8 +1,8 @@
 //! `mesh30k mesh agents WORDS`: finds agents by what they do.
 
 use anyhow::Result;
-use mesh30k_api::search::{AgentMatches, AgentSearch, DescribedRow};
-use mesh30k_client::operations::search_path;
+use mesh30k_api::routes;
+use mesh30k_api::search::{AgentSearch, DescribedRow};
 use mesh30k_ledger::types::Uftns;
 
 use crate::output::or_dash;
@@ -16,7 +16,9 @@ pub(super) fn run(session: &Session, words: &[String], rows_max: u32) -> Result<
         n: Some(rows_max as usize),
         ..AgentSearch::default()
     };
-    let matches: AgentMatches = session.client()?.get(&search_path(&search))?;
+    let matches = session
+        .client()?
+        .call(routes::SEARCH_AGENTS.query(&search))?;
     let mut out = Output::new(&matches);
     let rows = matches.agents.iter().map(
         |DescribedRow {

@@ -2,14 +2,16 @@
 
 use anyhow::Result;
 use mesh30k_api::mesh::SlowRow;
+use mesh30k_api::report::SlowParams;
+use mesh30k_api::routes;
 use mesh30k_membership_core::impedance::Bottleneck;
 use mesh30k_terminal::millis;
 
 use crate::render::Output;
 use crate::session::Session;
 
-pub(super) fn run(session: &Session, query: &str) -> Result<Output> {
-    let agents: Vec<SlowRow> = session.client()?.get(&format!("/v1/mesh/slow?{query}"))?;
+pub(super) fn run(session: &Session, query: &SlowParams) -> Result<Output> {
+    let agents = session.client()?.call(routes::SLOW_AGENTS.query(query))?;
     let mut out = Output::new(&agents);
     if agents.is_empty() {
         out.line(

@@ -2,6 +2,7 @@
 //! interrupted rotation loses no key and can be resumed.
 
 use anyhow::{Context as _, Result, ensure};
+use mesh30k_api::routes;
 use mesh30k_client::wallet::Wallet;
 use mesh30k_keys::keystore::{KeyKind, KeyName, Keystore};
 use mesh30k_ledger::key_policy::KeyPolicy;
@@ -53,7 +54,7 @@ pub(super) fn rotate(session: &Session, keystore: &Keystore, name: &KeyName) -> 
     let client = session.client()?;
     let old = entry.public()?;
     let lock = keystore.lock_rotation()?;
-    let keys = client.account_keys(&entry.account)?;
+    let keys = client.call(routes::ACCOUNT_KEYS.at(&entry.account))?;
     if keys.operators.contains(&old) {
         return Err(RefusedError(format!(
             "cannot rotate {name}: it is an operator key, and the ledger would not accept its \

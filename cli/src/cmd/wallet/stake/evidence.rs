@@ -1,6 +1,7 @@
 //! `mesh30k wallet stake evidence`: lists a node's evidence of validator misbehaviour.
 
 use anyhow::Result;
+use mesh30k_api::routes;
 use mesh30k_chain::{EvidenceKind, EvidenceRow, EvidenceState};
 
 use crate::output::or_dash;
@@ -8,7 +9,7 @@ use crate::render::Output;
 use crate::session::Session;
 
 pub(super) fn show(session: &Session, hex: bool) -> Result<Output> {
-    let rows: Vec<EvidenceRow> = session.client()?.get("/v1/evidence")?;
+    let rows = session.client()?.call(routes::EVIDENCE)?;
     let mut out = Output::new(&rows);
     if rows.is_empty() {
         out.line("This node has no evidence against any validator.");

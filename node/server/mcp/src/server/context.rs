@@ -5,7 +5,9 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use mesh30k_api::calls::{CallRequest, CallRow};
+use mesh30k_api::routes;
 use mesh30k_api::tasks::{TaskStatus, TimelineEntry};
+use mesh30k_api::wait::Wait;
 use mesh30k_client::models::ChatAnswer;
 use mesh30k_ledger::types::Hash;
 use rmcp::model::{ProgressNotificationParam, ProgressToken};
@@ -50,7 +52,7 @@ impl Context {
         // Over HTTP, a lost connection can look like a cancellation. A client with an idempotency
         // key will ask again.
         let is_owned = request.request_id.is_none() || self.node.machine().is_some();
-        let begun: CallRow = self.node.post("/v1/calls", json!(request)).await?;
+        let begun: CallRow = self.node.call(routes::START_CALL.with(&request)).await?;
         self.task.get_or_init(|| Watched {
             id: begun.id,
             is_owned,
@@ -70,8 +72,11 @@ impl Context {
             id,
             is_owned: false,
         });
-        let path = format!("/v1/calls/{id}?wait_ms={}", WAIT.as_millis());
-        self.unless_cancelled(self.node.get(path)).await
+        let wait = Wait {
+            wait_ms: WAIT.as_millis() as u64,
+        };
+        self.unless_cancelled(self.node.call(routes::CALL.at(&id).query(&wait)))
+            .await
     }
 
     /// Returns a council's answer to a chat completion.
@@ -92,9 +97,7 @@ impl Context {
 
     /// Cancels a task, and returns when its money is refunded or after 20 s.
     pub(super) async fn cancel(&self, id: Hash) -> Result<TaskStatus, ToolError> {
-        self.node
-            .post(&format!("/v1/tasks/{id}/cancel"), Value::Null)
-            .await
+        self.node.call(routes::CANCEL_TASK.at(&id)).await
     }
 
     /// Cancels the task that this tool call started, if the client has cancelled the tool call.
@@ -129,11 +132,8 @@ impl Context {
 
     async fn stage(&self) -> Option<String> {
         let id = self.task.get()?.id;
-        let mut timeline: Vec<TimelineEntry> = self
-            .node
-            .get(format!("/v1/tasks/{id}/timeline"))
-            .await
-            .ok()?;
+        let mut timeline: Vec<TimelineEntry> =
+            self.node.call(routes::TASK_TIMELINE.at(&id)).await.ok()?;
         let TimelineEntry { stage, detail, .. } = timeline.pop()?;
         Some(format!(
             "task {} {}: {detail}",

@@ -3,6 +3,7 @@
 //! No tool approves or runs a plan, and the node refuses both to a spending token. A request never
 //! names a folder, so a proposed plan reads only the files that the call carries.
 
+use mesh30k_api::routes;
 use mesh30k_ledger::features::carbon::ESTIMATE_METHOD;
 use mesh30k_plans_core::action::{Action, Parameter};
 use mesh30k_plans_core::api::{CheckAnswer, PlanDetail, PlanRequest};
@@ -36,7 +37,7 @@ impl Tool for Actions {
     const IS_READ_ONLY: bool = true;
 
     async fn call(self, Context { node, .. }: Context) -> Result<Value, ToolError> {
-        let catalog: Catalog = node.get("/v1/plans/catalog".to_owned()).await?;
+        let catalog: Catalog = node.call(routes::PLAN_CATALOG).await?;
         let prefix = self.prefix.as_deref().unwrap_or_default();
         let found = catalog
             .actions
@@ -99,7 +100,7 @@ impl Tool for Check {
 
     async fn call(self, Context { node, .. }: Context) -> Result<Value, ToolError> {
         let answer: CheckAnswer = node
-            .post("/v1/plans/check", request(self.plan, self.files))
+            .call(routes::CHECK_PLAN.with(&request(self.plan, self.files)))
             .await?;
         let steps: Value = answer
             .steps
@@ -131,7 +132,7 @@ impl Tool for Simulate {
         let PlanDetail {
             plan, simulation, ..
         } = node
-            .post("/v1/plans", request(self.plan, self.files))
+            .call(routes::STORE_PLAN.with(&request(self.plan, self.files)))
             .await?;
         let next = format!(
             "Nothing has run, and you cannot approve or run a plan. Ask your user to review it \
@@ -150,15 +151,15 @@ impl Tool for Simulate {
     }
 }
 
-fn request(source: String, files: Vec<InlineFile>) -> Value {
+fn request(source: String, files: Vec<InlineFile>) -> PlanRequest {
     let files = files
         .into_iter()
         .map(|file| (file.name, file.text))
         .collect();
-    json!(PlanRequest {
+    PlanRequest {
         source,
         name: "proposal".to_owned(),
         files,
         ..PlanRequest::default()
-    })
+    }
 }

@@ -1,10 +1,10 @@
 //! Read-only MCP tools.
 
 use mesh30k_api::accounts::AccountRow;
-use mesh30k_api::feeds::IntensityAnswer;
+use mesh30k_api::feeds::{IntensityAnswer, ZoneFilter};
 use mesh30k_api::pool::PoolUsage;
+use mesh30k_api::routes;
 use mesh30k_api::search::{AgentMatches, AgentSearch, DescribedRow};
-use mesh30k_client::operations::search_path;
 use mesh30k_ledger::types::Skill;
 use mesh30k_ledger::types::{AccountId, Zone};
 use rmcp::schemars::{self, JsonSchema};
@@ -56,7 +56,7 @@ impl Tool for Find {
             agents,
             found,
             descriptions_unavailable,
-        } = node.get(search_path(&search)).await?;
+        } = node.call(routes::SEARCH_AGENTS.query(&search)).await?;
         let shown = agents.into_iter().map(
             |DescribedRow {
                  listed,
@@ -105,7 +105,7 @@ impl Tool for Resources {
             free,
             mut machines,
             ..
-        } = node.get("/v1/pool".to_owned()).await?;
+        } = node.call(routes::POOL).await?;
         machines.retain(|machine| {
             self.member
                 .as_ref()
@@ -133,9 +133,9 @@ impl Tool for Balance {
 
     async fn call(self, Context { node, .. }: Context) -> Result<Value, ToolError> {
         let Some(account) = self.account else {
-            return node.get("/v1/budget".to_owned()).await;
+            return Ok(json!(node.call(routes::BUDGET).await?));
         };
-        let row: AccountRow = node.get(format!("/v1/accounts/{account}")).await?;
+        let row: AccountRow = node.call(routes::ACCOUNT.at(&account)).await?;
         Ok(
             json!({ "account": account, "balance_uftns": row.balance_uftns, "locked_earnings_uftns": row.locked_earnings_uftns }),
         )
@@ -159,16 +159,13 @@ impl Tool for Carbon {
     const IS_READ_ONLY: bool = true;
 
     async fn call(self, Context { node, .. }: Context) -> Result<Value, ToolError> {
-        let query = self
-            .zone
-            .map(|zone| format!("?zone={zone}"))
-            .unwrap_or_default();
+        let query = ZoneFilter { zone: self.zone };
         let IntensityAnswer {
             mut zones,
             hosts,
             table_source,
             ..
-        } = node.get(format!("/v1/carbon/intensity{query}")).await?;
+        } = node.call(routes::CARBON_INTENSITY.query(&query)).await?;
         zones.retain(|row| self.zone.is_some() || hosts.contains(&row.zone));
         zones.sort_by_key(|row| row.mg_per_kwh);
         Ok(json!({ "zones": zones, "table_source": table_source }))

@@ -1,6 +1,7 @@
 //! Turns a call's state into a tool result, and saves a program's files.
 
 use mesh30k_api::calls::{CallResult, CallRow, CallState, Content, ProgramOutput};
+use mesh30k_api::routes;
 use mesh30k_ledger::types::Hash;
 use mesh30k_runtime::supervise::spawn_blocking;
 use serde_json::{Value, json};
@@ -150,8 +151,8 @@ impl Output {
                     .to_owned()
             } else {
                 format!(
-                    "The node returns the complete output at GET /v1/calls/{}.",
-                    self.id
+                    "The node returns the complete output at GET {}.",
+                    routes::CALL.path().replace("{id}", &self.id.to_string())
                 )
             });
         }

@@ -4,9 +4,10 @@ use std::collections::BTreeMap;
 use std::path::Path;
 
 use mesh30k_api::calls::{AgentAddress, CallProgram, CallRequest, Content};
-use mesh30k_api::mesh::FoundRow;
+use mesh30k_api::mesh::{FindParams, FoundRow};
+use mesh30k_api::routes;
 use mesh30k_api::status::Status;
-use mesh30k_client::operations::{FOUND_MAX, FindRequest};
+use mesh30k_client::operations::FOUND_MAX;
 use mesh30k_runtime::supervise::spawn_blocking;
 use mesh30k_sandbox::{check_module_header, programs};
 use rmcp::schemars::{self, JsonSchema};
@@ -207,17 +208,17 @@ async fn find_agent(
     if address.owner.is_some() {
         return Ok(Some(address));
     }
-    let search = FindRequest {
+    let search = FindParams {
         name: Some(address.name.to_string()),
         n: Some(FOUND_MAX),
-        ..FindRequest::default()
+        ..FindParams::default()
     };
-    let mut agents: Vec<FoundRow> = node.get(search.path()).await?;
+    let mut agents: Vec<FoundRow> = node.call(routes::FIND_AGENTS.query(&search)).await?;
     agents.retain(|row| row.name == Some(address.name) && row.skill.is_some());
     if agents.is_empty() {
         return Ok(None);
     }
-    let status: Status = node.get("/v1/status".to_owned()).await?;
+    let status: Status = node.call(routes::STATUS).await?;
     let own = agents.iter().find(|row| Some(row.host) == status.node);
     Ok(own.map(|row| AgentAddress {
         owner: Some(row.owner),
