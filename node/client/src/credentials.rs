@@ -9,8 +9,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use mesh30k_api::problem::{Problem, UNAUTHORIZED};
-use mesh30k_api::routes;
-use mesh30k_api::routes::{Method, Request};
+use mesh30k_api::routes::{self, Method, Request};
 use mesh30k_api::tokens::{
     API_TOKEN_VARIABLE, HOW_TO_GET_ACCESS, OWNER_TOKEN_FILE, OwnerAnswer, OwnerToken,
 };

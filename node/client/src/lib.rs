@@ -57,7 +57,6 @@ use std::thread;
 use std::time::Duration;
 
 use mesh30k_api::problem::{Problem, SERVER};
-use mesh30k_api::routes;
 use mesh30k_api::routes::{self, EncodeError, Endpoint, Method, Raw, Request, is_carried_via};
 use mesh30k_tasks_core::json::parse_untrusted;
 use serde::Serialize;

@@ -4,8 +4,7 @@ use std::ops::ControlFlow;
 
 use mesh30k_api::models::ModelBill;
 use mesh30k_api::problem::Problem;
-use mesh30k_api::routes;
-use mesh30k_api::routes::Request;
+use mesh30k_api::routes::{self, Request};
 use mesh30k_api::sources::{PROGRESS_EVENT, REPLY_EVENT, Source, Sources};
 use mesh30k_tasks_core::models::{Completion, Payload, ToolCall};
 use mesh30k_types::failure::FailureCode;

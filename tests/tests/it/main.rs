@@ -19,6 +19,7 @@ mod market;
 mod mcp;
 mod models;
 mod native_jobs;
+mod permissions;
 mod plans;
 mod private_mesh;
 mod readme;

@@ -6,8 +6,7 @@ use std::path::Path;
 use std::{env, thread};
 
 use anyhow::{Context as _, Result};
-use mesh30k_api::routes;
-use mesh30k_api::routes::{Endpoint, Raw};
+use mesh30k_api::routes::{self, Endpoint, Raw};
 use mesh30k_api::runs::StepParams;
 use mesh30k_client::ApiClient;
 use mesh30k_ledger::types::{Hash, SpanMs};
@@ -243,7 +242,7 @@ fn progress(detail: &RunDetail) -> String {
     )
 }
 
-/// Returns the path of a step's result in the API.
+/// Returns the request for a step's result.
 pub(super) fn output_of(run: &RunRow, step: Option<&str>) -> Endpoint<(), (), (), Raw> {
     let step = step.map(str::to_owned);
     routes::RUN_OUTPUT.at(&run.id).query(&StepParams { step })

@@ -1,8 +1,7 @@
 //! Commands on a run that has started: `watch`, `logs`, `result`, `pause`, `resume` and `cancel`.
 
 use anyhow::{Result, ensure};
-use mesh30k_api::routes;
-use mesh30k_api::routes::Endpoint;
+use mesh30k_api::routes::{self, Endpoint};
 use mesh30k_api::runs::AuditParams;
 use mesh30k_ledger::types::Hash;
 use mesh30k_plans_core::api::{AuditEntry, RunRow, RunState};

@@ -12,7 +12,6 @@ use axum::http::{HeaderValue, Request, StatusCode, header};
 use mesh30k_api::json::parse_untrusted;
 use mesh30k_api::permissions::Permission;
 use mesh30k_api::problem::Problem;
-use mesh30k_api::routes;
 use mesh30k_api::routes::{self, Endpoint, Request as ApiRequest};
 use mesh30k_client::models::ChatAnswer;
 use mesh30k_client::{ApiClient, ClientError};

@@ -1,4 +1,5 @@
-//! Tests of the permission table and of the limits that authorisation applies.
+//! Tests of proxies, the relay and the limits that authorisation applies.
+//! tests/tests/it/permissions.rs tries every caller on every route.
 
 use std::sync::atomic::{AtomicUsize, Ordering};
 
@@ -8,7 +9,8 @@ use axum::middleware::from_fn_with_state;
 use axum::routing::{get, post};
 use hyper_util::service::TowerToHyperService;
 use mesh30k_api::permissions::AS_LOGIN_HEADER;
-use mesh30k_api::tokens::{CallSettings, JobRights, OWNER_TOKEN_FILE, OwnerToken, TokenRequest};
+use mesh30k_api::routes::ROUTES;
+use mesh30k_api::tokens::{CallSettings, OWNER_TOKEN_FILE, OwnerToken, TokenRequest};
 use mesh30k_ledger::types::{TimeMs, Uftns};
 use mesh30k_runtime::{clock, supervise};
 use mesh30k_tasks::gate::{CALLER_PERMITS, TOTAL_PERMITS};
@@ -16,7 +18,6 @@ use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
 
 use super::*;
-use crate::server::routes;
 use crate::tasks::detached;
 
 const PROXIED: &[(&str, &str)] = &[("x-forwarded-for", "192.0.2.1")];
@@ -34,23 +35,12 @@ fn auth(folder: &tempfile::TempDir) -> Auth {
     }
 }
 
-/// Returns the method and path of every route, except for the dashboard's files.
-fn served() -> impl Iterator<Item = (&'static str, String)> {
-    let all = routes();
-    let described = all.described.into_iter().map(|described| described.route);
-    described
-        .chain(all.undescribed)
-        .map(|route| (route.method.as_str(), route.path.to_owned()))
-        .chain([("POST", "/mcp".to_owned())])
-}
-
 /// Returns every route that admits a request with `headers`, as `METHOD path`.
 fn admitted(auth: &Auth, headers: &[(&str, &str)]) -> Vec<String> {
-    let admitted = served().filter_map(|(method, path)| {
-        let method = method.to_uppercase();
+    let admitted = ROUTES.iter().filter_map(|route| {
         let request = Request::builder()
-            .method(method.as_str())
-            .uri(path.replace(['{', '}'], ""));
+            .method(route.method.as_str())
+            .uri(route.path.replace(['{', '}'], ""));
         let request = headers.iter().fold(request, |request, (name, value)| {
             request.header(*name, *value)
         });
@@ -58,9 +48,7 @@ fn admitted(auth: &Auth, headers: &[(&str, &str)]) -> Vec<String> {
             .header("host", "localhost")
             .body(Body::empty())
             .unwrap();
-        auth.check(&request)
-            .is_ok()
-            .then(|| format!("{method} {path}"))
+        auth.check(&request).is_ok().then(|| route.to_string())
     });
     admitted.collect()
 }
@@ -73,176 +61,27 @@ fn admitted_with(auth: &Auth, token: &str) -> Vec<String> {
 }
 
 #[test]
-fn writes_and_task_data_need_a_token_on_loopback() {
-    let folder = tempfile::tempdir().unwrap();
-    let open = admitted(&auth(&folder), &[]);
-    assert!(open.contains(&"GET /v1/status".to_owned()));
-    let private = [
-        "tasks",
-        "calls",
-        "blobs",
-        "agents",
-        "reviews",
-        "events",
-        "tokens",
-        "conversations",
-    ];
-    let private = [private.as_slice(), &["plans", "runs", "jobs"]].concat();
-    for route in open {
-        assert!(
-            route.starts_with("GET ") && !route.contains("/openai") && !route.contains("/signer"),
-            "{route}"
-        );
-        assert!(
-            !private
-                .iter()
-                .any(|name| route.contains(&format!(" /v1/{name}"))),
-            "{route}"
-        );
-    }
-}
-
-#[test]
 fn everything_but_liveness_needs_a_token_behind_a_proxy() {
     let folder = tempfile::tempdir().unwrap();
     let mut auth = auth(&folder);
-    assert_eq!(admitted(&auth, PROXIED), ["GET /healthz"]);
-    assert_eq!(admitted_with(&auth, "guessed"), ["GET /healthz"]);
+    let public = ["GET /healthz", "GET /", "GET /page/{*file}"];
+    assert_eq!(admitted(&auth, PROXIED), public);
+    assert_eq!(admitted_with(&auth, "guessed"), public);
+
     auth.hosts.hosts.push("mesh.example.org".to_owned());
-    assert_eq!(admitted(&auth, &[]), ["GET /v1/owner", "GET /healthz"]);
+    let mut local = admitted(&auth, &[]);
+    local.retain(|route| !public.contains(&route.as_str()));
+    assert_eq!(local, ["GET /v1/owner"]);
 }
 
 #[test]
-fn job_rights_add_only_uploads_submissions_and_tunnels() {
-    let folder = tempfile::tempdir().unwrap();
-    let auth = auth(&folder);
-    let [app, mut added] =
-        [("editor", None), ("bob", Some(JobRights::default()))].map(|(name, jobs)| {
-            let request = TokenRequest {
-                name: name.parse().unwrap(),
-                limit_uftns: Uftns::ZERO,
-                jobs,
-                model_calls: CallSettings::default(),
-            };
-            admitted_with(&auth, &auth.tokens.create(request).unwrap())
-        });
-    added.retain(|route| !app.contains(route));
-    added.sort();
-    let wanted = [
-        "GET /v1/blobs/{hash}",
-        "POST /v1/blob-batches",
-        "POST /v1/blob-uploads",
-        "POST /v1/blobs",
-        "POST /v1/data-sets/search",
-        "POST /v1/environments",
-        "POST /v1/tasks",
-        "POST /v1/tasks/{id}/acknowledge",
-        "POST /v1/tasks/{id}/parts/{part}/tunnel",
-        "POST /v1/tasks/{id}/retry",
-    ];
-    assert_eq!(added, wanted);
-}
-
-#[test]
-fn spending_and_login_tokens_can_do_less_than_the_owner_token() {
-    let folder = tempfile::tempdir().unwrap();
-    let auth = auth(&folder);
-    let request = TokenRequest {
-        name: "editor".parse().unwrap(),
-        limit_uftns: Uftns(1),
-        jobs: None,
-        model_calls: CallSettings::default(),
-    };
-    let all = admitted_with(&auth, &auth.tokens.create(request).unwrap());
-    let (mut plans, mut writes): (Vec<_>, Vec<_>) = all
-        .into_iter()
-        .partition(|route| route.contains(" /v1/plans") || route.contains(" /v1/runs"));
-    plans.sort();
-    assert_eq!(
-        plans,
-        [
-            "GET /v1/plans/catalog",
-            "POST /v1/plans",
-            "POST /v1/plans/check"
-        ]
-    );
-    writes.retain(|route| route.starts_with("POST ") && !route.contains("/v1/conversations/"));
-    writes.sort();
-    let wanted = [
-        "/mcp",
-        "/openai/apply-template",
-        "/openai/completion",
-        "/openai/completions",
-        "/openai/detokenize",
-        "/openai/infill",
-        "/openai/tokenize",
-        "/openai/v1/audio/speech",
-        "/openai/v1/audio/transcriptions",
-        "/openai/v1/audio/translations",
-        "/openai/v1/chat/completions",
-        "/openai/v1/completions",
-        "/openai/v1/embeddings",
-        "/openai/v1/messages",
-        "/openai/v1/messages/count_tokens",
-        "/openai/v1/rerank",
-        "/openai/v1/responses",
-        "/v1/calls",
-        "/v1/tasks/cancel",
-        "/v1/tasks/{id}/cancel",
-    ];
-    assert_eq!(writes, wanted.map(|path| format!("POST {path}")));
-
-    let file = std::fs::read(folder.path().join(OWNER_TOKEN_FILE)).unwrap();
-    let owner = admitted_with(
-        &auth,
-        &serde_json::from_slice::<OwnerToken>(&file).unwrap().token,
-    );
-    let login = admitted_with(
-        &auth,
-        &auth.tokens.log_in(TimeMs(clock::wall_ms())).unwrap().token,
-    );
-    assert!(
-        ["POST /v1/tasks", "POST /v1/plans/{id}/approve"]
-            .iter()
-            .all(|it| login.contains(&(*it).to_owned()))
-    );
-    for route in [
-        "POST /v1/agent-groups",
-        "POST /v1/agents",
-        "POST /v1/logins",
-        "POST /v1/tokens",
-    ]
-    .map(str::to_owned)
-    {
-        assert!(owner.contains(&route) && !login.contains(&route), "{route}");
-    }
-}
-
-#[test]
-fn login_and_relay_cannot_reach_files_or_change_the_node() {
+fn relay_has_the_permissions_of_a_login() {
     let folder = tempfile::tempdir().unwrap();
     let auth = auth(&folder);
     let login = admitted_with(
         &auth,
         &auth.tokens.log_in(TimeMs(clock::wall_ms())).unwrap().token,
     );
-    let closed = [
-        "POST /v1/plans",
-        "POST /v1/plans/check",
-        "GET /v1/blobs/{hash}/content",
-        "POST /v1/blobs/{hash}/pin",
-        "POST /v1/agents/{name}/trial",
-        "POST /v1/agents/{name}/forget",
-        "POST /v1/environments",
-        "POST /v1/data-sets",
-        "POST /v1/jobs/drain",
-        "POST /mcp",
-        "POST /openai/v1/chat/completions",
-        "GET /v1/conversations",
-    ];
-    for route in closed {
-        assert!(!login.contains(&route.to_owned()), "{route}");
-    }
     let file = std::fs::read(folder.path().join(OWNER_TOKEN_FILE)).unwrap();
     let owner = format!(
         "Bearer {}",

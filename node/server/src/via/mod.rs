@@ -20,7 +20,6 @@ use borsh::{BorshDeserialize, BorshSerialize};
 use futures::stream;
 use hyper::service::Service as _;
 use hyper_util::service::TowerToHyperService;
-use mesh30k_api::routes;
 use mesh30k_api::routes::{self, is_carried_via};
 use mesh30k_ledger::codec::encode;
 use mesh30k_ledger::query;
