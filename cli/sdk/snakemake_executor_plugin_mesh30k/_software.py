@@ -30,7 +30,8 @@ def software(environment_file: str | None) -> tuple[str | list[str], dict[str, P
         if distribution.files is None:
             raise ValueError(f"cannot list the files of {package}; set --mesh30k-environment to a conda file with it")
         for file in distribution.files:
-            if ".." not in file.parts and file.suffix != ".pyc":
+            # The list of an egg also names the files of its source, which are not installed.
+            if ".." not in file.parts and file.suffix != ".pyc" and Path(file.locate()).is_file():
                 files[f"packages/{file}"] = Path(file.locate())
         for requirement in map(Requirement, distribution.requires or ()):
             is_needed = requirement.marker is None or requirement.marker.evaluate({"extra": ""})
