@@ -11,6 +11,7 @@
 //! - [`agent_name`]: how an attached agent is addressed.
 //! - [`blob`], [`job`] and [`output`]: content-addressed files, a sandboxed run over them, and its
 //!   result.
+//! - [`result_names`]: which files of such a result keep their names on the user's disk.
 //! - [`native`]: a run of an ordinary program, with its resources and its environment.
 //! - [`host_dir`]: the data sets and caches that such a run finds on its host.
 //! - [`connectivity`]: the tunnels into and out of such a run.
@@ -43,6 +44,7 @@ pub mod job;
 pub mod live_files;
 pub mod native;
 pub mod output;
+pub mod result_names;
 #[doc(hidden)]
 pub mod test_support;
 pub mod time;
