@@ -27,7 +27,7 @@ SECRETS = """
     credentials .credentials* credentials.json credentials.toml credentials.y*ml
     secrets .secret* secrets.json secrets.toml secrets.y*ml !*.example !*.sample !*.template !example.env
 """
-CACHES = "__pycache__ .pytest_cache .mypy_cache .ruff_cache .ipynb_checkpoints .DS_Store .replaced mesh30k-results"
+CACHES = "__pycache__ .pytest_cache .mypy_cache .ruff_cache .ipynb_checkpoints .DS_Store .replaced"
 TOOL_DIRS = ".git .hg .svn .jj .tox .nox .pixi .failed .stopped"
 KEY_BYTES_MAX = 16 << 10
 

@@ -23,7 +23,6 @@ mod ended_parts;
 mod environment;
 mod escrow;
 mod failures;
-mod file_names;
 mod files;
 #[cfg(test)]
 mod fixtures;
@@ -59,6 +58,7 @@ mod streams;
 mod table;
 mod template;
 mod tree;
+mod unpack;
 mod via;
 
 use std::path::{self, PathBuf};
@@ -173,6 +173,13 @@ pub(crate) enum Task {
         /// Directory that receives the ids of the tasks.
         inbox: PathBuf,
     },
+    /// Save the declared files of a workflow's job, from the output archive on stdin. The Snakemake
+    /// plugin runs this.
+    #[command(
+        hide = true,
+        after_help = "Example: mesh30k task unpack 5f0c9a1e plots"
+    )]
+    Unpack(unpack::Unpack),
 }
 
 /// Selects a task.
@@ -193,10 +200,6 @@ pub(crate) struct Fetch {
     output: Option<PathBuf>,
     #[command(flatten)]
     consent: Consent,
-    /// Do not add .untrusted to file names that your tools might run, such as conftest.py or .git;
-    /// trust the hosts.
-    #[arg(long)]
-    keep_names: bool,
 }
 
 /// Arguments of `task retry`.
@@ -222,7 +225,7 @@ pub(crate) struct Retry {
 
 impl Task {
     pub(crate) fn run(self, session: &Session) -> Result<Output> {
-        if !matches!(self, Self::Collect { .. }) {
+        if !matches!(self, Self::Collect { .. } | Self::Unpack(_)) {
             collector::revive(session);
         }
         match self {
@@ -240,6 +243,7 @@ impl Task {
             Self::Cancel(cancel) => cancel.run(session),
             Self::Retry(retry) => like_program(|| retry.run(session)),
             Self::Prove(task) => prove(session, &task),
+            Self::Unpack(unpack) => unpack.run(),
             Self::Collect { inbox } => collector::run(session, inbox).map(|()| Output::empty()),
         }
     }
@@ -302,22 +306,9 @@ impl RunningPart {
 }
 
 impl Fetch {
-    const fn consent(&self) -> Consent {
-        Consent {
-            keeps_names: self.keep_names,
-            ..self.consent
-        }
-    }
-
     fn delivery(&self, session: &Session) -> Result<Delivery> {
         let (client, task) = self.task.find_with_output(session)?;
-        Delivery::new(
-            client,
-            task,
-            self.output.as_deref(),
-            self.consent(),
-            session,
-        )
+        Delivery::new(client, task, self.output.as_deref(), self.consent, session)
     }
 
     fn result(&self, session: &Session, part: Option<u32>) -> Result<u8> {
@@ -367,7 +358,7 @@ impl Retry {
             client,
             task,
             self.fetch.output.as_deref(),
-            self.fetch.consent(),
+            self.fetch.consent,
             session,
         )?;
         if let Some(earlier) = earlier {

@@ -9,6 +9,7 @@ fn files_come_back_and_enter_the_project_only_with_consent() {
     let user = started("ana", "init", "lab --native-jobs all");
     stray_files_and_links_come_back(&user);
     project_changes_only_with_consent(&user);
+    named_directory_takes_only_data_without_consent(&user);
     sweep_loses_no_result(&user);
     collector_takes_over_when_the_terminal_closes(&user);
 }
@@ -18,44 +19,57 @@ fn stray_files_and_links_come_back(user: &Member) {
     write(
         user,
         "fit.sh",
-        "echo 42 >fit.csv; echo 9 >out/epoch-9; ln -s epoch-9 out/latest; echo >~/notes; rm fit.sh",
+        "echo 42 >fit.csv; echo 9 >out/9.pt; ln -s 9.pt out/last.pt; echo >~/notes; rm fit.sh",
     );
     exits(
         user,
         0,
         "mesh30k run --out results -- sh fit.sh",
-        &["fit.csv", "notes: left in", "fit.sh: deleted"],
+        &[
+            "/data/mesh30k-results/",
+            "fit.csv",
+            "notes: left in",
+            "fit.sh: deleted",
+        ],
     );
     assert_eq!(
         ok(
             user,
-            "cat mesh30k-results/*/fit.csv; readlink results/latest; ls *.sh"
+            "cat ../data/mesh30k-results/*/fit.csv; readlink results/last.pt; ls *.sh"
         ),
-        "42 epoch-9 fit.sh"
+        "42 9.pt fit.sh"
     );
 }
 
 fn project_changes_only_with_consent(user: &Member) {
     write(user, "config", "mine");
     let run =
-        "mesh30k run --project --out fresh -- sh -c 'mkdir fresh && echo | tee fresh/a config'";
+        "mesh30k run --project --out fresh -- sh -c 'mkdir fresh && echo | tee fresh/a.txt config'";
     exits(
         user,
         0,
         run,
         &["later jobs will not see this version: config;"],
     );
-    let run = "mesh30k run --project --out . -- sh -c 'printf new | tee config model conftest.py'";
-    let stderr =
-        unwrapped(&exits(user, MESH_FAILED, run, &["replace config", "create model"]).stderr);
-    assert_eq!(ok(user, "test ! -e model && cat config"), "mine");
+    let run =
+        "mesh30k run --project --out . -- sh -c 'printf new | tee config model.pt conftest.py'";
+    let stderr = unwrapped(
+        &exits(
+            user,
+            MESH_FAILED,
+            run,
+            &["replace config", "create model.pt"],
+        )
+        .stderr,
+    );
+    assert_eq!(ok(user, "test ! -e model.pt && cat config"), "mine");
     let advice = stderr
         .split('`')
         .find(|command| command.ends_with("--overwrite"))
         .unwrap();
     ok(user, &format!("cd ..; {advice}"));
     assert_eq!(
-        ["config", "model", "conftest.py.untrusted"].map(|name| read(user, name)),
+        ["config", "model.pt", "conftest.py.untrusted"].map(|name| read(user, name)),
         ["new"; 3]
     );
     write(user, "tool", "echo runs");
@@ -68,6 +82,25 @@ fn project_changes_only_with_consent(user: &Member) {
     );
 }
 
+fn named_directory_takes_only_data_without_consent(user: &Member) {
+    write(user, "again/fit.txt", "local");
+    let run = "mesh30k run --out again -- sh -c 'printf host | tee out/fit.txt out/test_a.txt'";
+    let words = ["replaced 1 file", "test_a.txt.untrusted"];
+    let stderr = unwrapped(&exits(user, 0, run, &words).stderr);
+    assert_eq!(
+        ok(user, "cat again/.replaced/*/fit.txt again/fit.txt"),
+        "localhost"
+    );
+    assert_eq!(ok(user, "ls again"), "fit.txt test_a.txt.untrusted");
+
+    let advice = stderr
+        .split('`')
+        .find(|command| command.ends_with("--keep-names"))
+        .unwrap();
+    ok(user, advice);
+    assert_eq!(ok(user, "ls again"), "fit.txt test_a.txt");
+}
+
 fn sweep_loses_no_result(user: &Member) {
     exits(
         user,
@@ -76,12 +109,12 @@ fn sweep_loses_no_result(user: &Member) {
         &["takes no placeholder"],
     );
     let sweep = "for rate in 1 2 3; do mesh30k run --detach --out sweep -- sh -c 'echo $0 \
-        >out/score' $rate; done";
+        >out/score.txt' $rate; done";
     let waits = format!("for id in $({sweep}); do mesh30k task wait $id; done");
     ok(user, &waits);
     wait_until(
         user,
-        "[ $(cat sweep/score sweep/.replaced/*/score | sort -u | wc -l) = 3 ]",
+        "[ $(cat sweep/score.txt sweep/.replaced/*/score.txt | sort -u | wc -l) = 3 ]",
     );
 }
 
@@ -92,7 +125,7 @@ fn collector_takes_over_when_the_terminal_closes(user: &Member) {
     let command = start(user, "closed", &format!("echo $$ >pid; exec {run}"));
     command.wait_for("epoch 2");
     ok(user, "kill -HUP $(cat pid) || true");
-    wait_until(user, "ls mesh30k-results/*/late");
+    wait_until(user, "ls ../data/mesh30k-results/*/late");
 }
 
 fn wait_until(user: &Member, condition: &str) {

@@ -334,7 +334,7 @@ impl Collector<'_> {
         };
         if delivery.catch_up(&mut ended)? {
             return Ok(Progress::Saved {
-                warning: delivery.replacements(),
+                warning: delivery.file_warnings(),
             });
         }
         self.partial.insert(id, (delivery, ended));

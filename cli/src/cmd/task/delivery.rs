@@ -17,7 +17,7 @@ use mesh30k_terminal::count;
 use mesh30k_types::output::{Exit, Omission, OutputIndex, PathSample};
 
 use super::archive::{Archive, is_gone};
-use super::destination::Destination;
+use super::destination::{Destination, results_dir};
 use super::ended_parts::EndedParts;
 use super::failures::{Failures, Tail};
 use super::group;
@@ -25,7 +25,7 @@ use super::limits::HigherLimits;
 use super::live::LivePart;
 use super::live_group::LiveGroup;
 use super::local_time::local_time;
-use super::output_dir::{Consent, Ending, Origin, OutputDir, Producer};
+use super::output_dir::{Consent, Ending, Origin, OutputDir, Producer, Remedy};
 use super::reconnect::retrying;
 use super::report;
 use super::streams::{ClosedStdout, LocalStreams};
@@ -183,9 +183,13 @@ impl Delivery {
         Ok(true)
     }
 
-    /// Says which earlier files this delivery has replaced, if any.
-    pub(super) fn replacements(&self) -> Option<String> {
-        self.dirs().find_map(OutputDir::replacements)
+    /// Says which files this delivery has replaced or renamed, if any.
+    pub(super) fn file_warnings(&self) -> Option<String> {
+        let warnings = self
+            .dirs()
+            .flat_map(|dir| [dir.replacements(), dir.renamings()]);
+        let warnings = Vec::from_iter(warnings.flatten());
+        (!warnings.is_empty()).then(|| warnings.join("\n"))
     }
 
     fn dirs(&self) -> impl Iterator<Item = &OutputDir> {
@@ -639,7 +643,7 @@ impl Delivery {
         );
     }
 
-    /// Fails if a file was refused, so that a script does not go on with a stale or missing one.
+    /// Fails if an old file has the name of a result, so that a script does not go on with it.
     fn check_saved(&self) -> Result<()> {
         if let Some(refusal) = self.dirs().find_map(OutputDir::refusal) {
             bail!(refusal);
@@ -693,8 +697,10 @@ fn open_destination(
         Producer {
             id: task.id.short(),
             created,
+            remedy: Remedy::FetchHere,
         },
         task.outputs,
+        results_dir(),
         work_dir,
         out,
         consent,

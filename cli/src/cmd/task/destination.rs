@@ -1,5 +1,5 @@
 //! Chooses the directory for each file of a task: that of `--out`, or the task's own,
-//! `mesh30k-results/ID`.
+//! which is outside the project, in `~/.local/share/mesh30k-results/ID`.
 //!
 //! | the job returns | `--out DIR` receives |
 //! |---|---|
@@ -13,25 +13,26 @@
 #[cfg(test)]
 mod tests;
 
-use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet};
+use std::fs::{self, DirBuilder};
 use std::io::{self, IsTerminal as _, Read};
+use std::os::unix::fs::DirBuilderExt as _;
 use std::path::{Path, PathBuf};
-use std::{env, fs};
 
 use anyhow::{Context as _, Result, bail};
+use mesh30k_config::running::data_home;
 use mesh30k_types::blob::check_path;
 use mesh30k_types::native::{OUT_DIR, Outputs};
 use mesh30k_types::output::{OutputIndex, PathSample};
-use rustix::fs::{Access, access};
 
 use super::archive::copy_exact;
-use super::output_dir::{Consent, Origin, OutputDir, Producer, resolve_link};
+use super::output_dir::{Consent, Names, Origin, OutputDir, Producer, Remedy, resolve_link};
 use crate::confirm::is_confirmed;
 use crate::output::note;
 
-/// Holds the own directory of each task. Git ignores it.
-pub(super) const RESULTS_DIR: &str = "mesh30k-results";
+/// Holds the own directory of each task. It is beside the data directory, because that has keys,
+/// and no job may get a file from there.
+const RESULTS_DIR: &str = "mesh30k-results";
 
 /// The directories that receive the files of one task.
 pub(super) struct Destination {
@@ -39,6 +40,8 @@ pub(super) struct Destination {
     consent: Consent,
     outputs: Outputs,
     results_dir: PathBuf,
+    /// The directory in which the task was submitted.
+    work_dir: Option<PathBuf>,
     out: Option<Out>,
     /// The directories that exist so far.
     dirs: BTreeMap<Place, OutputDir>,
@@ -70,31 +73,27 @@ enum Place {
 }
 
 impl Destination {
-    /// Returns `None` if there is neither `out` nor a writable `work_dir`, in which the task was
-    /// submitted.
+    /// Returns `None` if the task has neither `out` nor a `work_dir`, in which it was submitted, or
+    /// if there is no place for its files.
     pub(super) fn open(
         task: Producer,
         outputs: Outputs,
+        results_dir: Option<PathBuf>,
         work_dir: Option<&Path>,
         out: Option<&Path>,
         consent: Consent,
     ) -> Result<Option<Self>> {
-        let Some(base) = work_dir
-            .filter(|dir| access(*dir, Access::WRITE_OK).is_ok())
-            .or(out)
-        else {
+        let results_dir = results_dir.or_else(|| Some(out?.join(RESULTS_DIR)));
+        let Some(results_dir) = results_dir.filter(|_| work_dir.or(out).is_some()) else {
             return Ok(None);
         };
-        // Messages show this path, so it is relative if it can be.
-        let base = env::current_dir()
-            .ok()
-            .and_then(|current| base.strip_prefix(current).ok())
-            .unwrap_or(base);
+
         let mut destination = Self {
             task,
             consent,
             outputs,
-            results_dir: base.join(RESULTS_DIR),
+            results_dir,
+            work_dir: work_dir.map(Path::to_owned),
             out: out
                 .map(|path| Out::open(path, outputs, work_dir))
                 .transpose()?,
@@ -199,19 +198,41 @@ impl Destination {
     }
 
     fn dir(&mut self, place: Place) -> Result<&mut OutputDir> {
-        let path = self.path(place);
-        Ok(match self.dirs.entry(place) {
-            Entry::Occupied(open) => open.into_mut(),
-            Entry::Vacant(missing) => {
-                let dir = OutputDir::open(&path, self.task.clone(), self.consent)?;
-                let ignore_file = self.results_dir.join(".gitignore");
-                if place != Place::Out && !ignore_file.exists() {
-                    fs::write(&ignore_file, "*\n")
-                        .with_context(|| format!("cannot write {}", ignore_file.display()))?;
-                }
-                missing.insert(dir)
-            }
-        })
+        let dir = match self.dirs.remove(&place) {
+            Some(dir) => dir,
+            None => self.create(place)?,
+        };
+        Ok(self.dirs.entry(place).or_insert(dir))
+    }
+
+    fn create(&self, place: Place) -> Result<OutputDir> {
+        if place != Place::Out {
+            let created = DirBuilder::new()
+                .recursive(true)
+                .mode(0o700)
+                .create(&self.results_dir);
+            created.with_context(|| format!("cannot create {}", self.results_dir.display()))?;
+        }
+
+        let names = if place == Place::Own && !self.are_results_in_project()? {
+            Names::OutsideProjects
+        } else {
+            Names::Data
+        };
+        let mut task = self.task.clone();
+        if place != Place::Out {
+            task.remedy = Remedy::Fetch;
+        }
+        OutputDir::open(&self.path(place), task, self.consent.names(names))
+    }
+
+    /// Returns whether the user's tools find the task's own directory, as they do if the task was
+    /// submitted in the home directory.
+    fn are_results_in_project(&self) -> Result<bool> {
+        let results_dir = fs::canonicalize(&self.results_dir)?;
+        let out = self.out.as_ref().map(|out| &out.path);
+        let mut dirs = self.work_dir.iter().chain(out).flat_map(fs::canonicalize);
+        Ok(dirs.any(|dir| results_dir.starts_with(dir)))
     }
 
     /// Records a part whose archive is gone, in each directory that may hold its files.
@@ -253,14 +274,8 @@ impl Destination {
         let Some(staged) = self.dirs.get_mut(&Place::Staging) else {
             return Ok(());
         };
-        let mut project = OutputDir::open(
-            &path,
-            self.task.clone(),
-            Consent {
-                overwrite: true,
-                ..self.consent
-            },
-        )?;
+        let names = self.consent.names(Names::Data);
+        let mut project = OutputDir::open(&path, self.task.clone(), names)?;
         let changes = project.preview(staged)?;
         if !changes.is_empty() {
             let id = &self.task.id;
@@ -272,9 +287,14 @@ impl Destination {
             let can_ask = io::stdin().is_terminal() && io::stderr().is_terminal();
             let question = "Its hosts have chosen these names and contents. Apply them?";
             if !(self.consent.overwrite || (can_ask && is_confirmed(question)?)) {
+                let keep_names = if self.consent.keep_names {
+                    " --keep-names"
+                } else {
+                    ""
+                };
                 bail!(
                     "did not write into the project {shown}, because hosts choose these names; to \
-                     agree, run `mesh30k task result {id} --out {shown} --overwrite`"
+                     agree, run `mesh30k task result {id} --out {shown}{keep_names} --overwrite`"
                 );
             }
         }
@@ -356,6 +376,11 @@ impl Out {
             },
         })
     }
+}
+
+/// Returns the directory that holds the tasks' own directories, unless the user has no home.
+pub(super) fn results_dir() -> Option<PathBuf> {
+    Some(data_home().ok()?.with_file_name(RESULTS_DIR))
 }
 
 fn first_name(path: &str) -> &str {

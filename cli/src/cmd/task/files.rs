@@ -15,7 +15,7 @@ use mesh30k_ledger::types::{Hash, visible};
 use mesh30k_types::output::LogStream;
 
 use super::destination::is_project;
-use super::output_dir::{Consent, Ending, Origin, OutputDir, Producer};
+use super::output_dir::{Ending, Names, Origin, OutputDir, Producer, Remedy};
 use super::streams::LocalStreams;
 use super::tree::job_path;
 use super::{TaskId, report};
@@ -42,6 +42,10 @@ pub(crate) struct Files {
     /// [default: only if the part is not running]
     #[arg(long)]
     from_checkpoint: bool,
+    /// Trust the host: do not add .untrusted to the names of source code, hidden files and files of
+    /// unknown types.
+    #[arg(long, requires = "output")]
+    keep_names: bool,
 }
 
 /// The selected files of one part.
@@ -94,7 +98,8 @@ impl Files {
             version: OnceCell::new(),
         };
         match &self.output {
-            Some(dir) => selection.save(&task, part, dir),
+            Some(dir) if self.keep_names => selection.save(&task, part, dir, Names::All),
+            Some(dir) => selection.save(&task, part, dir, Names::Data),
             None if is_file => selection.print(path),
             None => Ok(selection.list()),
         }
@@ -123,7 +128,7 @@ impl Selection {
         Ok(Output::empty())
     }
 
-    fn save(&self, task: &TaskStatus, part: u32, path: &Path) -> Result<Output> {
+    fn save(&self, task: &TaskStatus, part: u32, path: &Path, names: Names) -> Result<Output> {
         OutputDir::prepare(path)?;
         let canonical = path.canonicalize()?;
         let shown = path.display();
@@ -147,8 +152,9 @@ impl Selection {
         let producer = Producer {
             id: task.id.short(),
             created: task.created,
+            remedy: Remedy::Add("--keep-names"),
         };
-        let mut dir = OutputDir::open(path, producer, Consent::default())?;
+        let mut dir = OutputDir::open(path, producer, names)?;
         let origin = Origin::new(part, "", Ending::Succeeded);
         for file in &self.files.list.files {
             dir.save(&origin, &file.path, false, |target| {
@@ -159,10 +165,9 @@ impl Selection {
         for message in dir.summary().into_iter().chain(dir.messages()) {
             note(message);
         }
-        ensure!(
-            dir.refusal().is_none(),
-            "some files would replace your own in {shown}; use a new directory"
-        );
+        if let Some(refusal) = dir.refusal() {
+            bail!(refusal);
+        }
         Ok(Output::new(&self.files))
     }
 

@@ -1,9 +1,8 @@
 //! A directory that receives output files.
 //!
 //! The paths come from a remote program, so they are untrusted. A [`ConfinedDir`] keeps every write
-//! inside the directory, and never shows a half-written file. Without the user's [`Consent`], a
-//! result replaces only an unchanged earlier result, and its name is sanitised. Whatever it
-//! replaces moves to `.replaced/`.
+//! inside the directory, and never shows a half-written file. [`Names`] says which files are
+//! renamed. Whatever a result replaces moves to `.replaced/`.
 //!
 //! The place of a file does not depend on the order in which the parts end. For the part
 //! `mon/a.txt`, `out/x` becomes:
@@ -22,7 +21,7 @@ mod tests;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{self, File, Permissions};
-use std::io::{self, BufReader, Seek as _, Write};
+use std::io::{self, Write};
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
@@ -36,9 +35,9 @@ use mesh30k_tasks_core::inheritance::PartDirs;
 use mesh30k_terminal::count;
 use mesh30k_types::blob::check_path;
 use mesh30k_types::output::{Exit, PathSample};
+use mesh30k_types::result_names::{original_path, path_outside_projects, safe_path};
 
 pub(super) use self::links::resolve_link;
-use super::file_names::{UNTRUSTED, has_doctest, may_be_doctest, sanitise};
 use super::provenance::{ExistingFile, write_result};
 
 /// [`OutputDir::save`] checks hidden names. Syncing each file would be slow, so [`OutputDir::sync`]
@@ -58,13 +57,14 @@ const REPLACED_DIR: &str = ".replaced";
 /// What the user lets the hosts do in the output directory.
 #[derive(Args, Clone, Copy, Default)]
 pub(super) struct Consent {
-    /// Let output files replace your files, and enter a project without a question; old files move
-    /// to DIR/.replaced/.
+    /// Let output files enter a project's top directory without a question, and replace its source
+    /// code; old files move to DIR/.replaced/.
     #[arg(long)]
     pub(super) overwrite: bool,
-    /// Turns off the sanitising of names. The user can ask for this only after seeing them.
-    #[arg(skip)]
-    pub(super) keeps_names: bool,
+    /// Trust the hosts: do not add .untrusted to the names of source code, hidden files and files
+    /// of unknown types.
+    #[arg(long)]
+    pub(super) keep_names: bool,
 }
 
 /// The task whose files are saved.
@@ -74,6 +74,28 @@ pub(super) struct Producer {
     pub(super) id: String,
     /// On the system clock.
     pub(super) created: TimeMs,
+    pub(super) remedy: Remedy,
+}
+
+/// How a user who trusts the hosts gets the original names.
+#[derive(Clone, Copy)]
+pub(super) enum Remedy {
+    /// The user fetches the result into this directory again.
+    FetchHere,
+    /// The user fetches the result again, into the directories that the task records.
+    Fetch,
+    /// The user repeats the command with this option.
+    Add(&'static str),
+}
+
+/// Which of the hosts' names a directory accepts. The other files are renamed.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Names {
+    /// Those of data; see [`safe_path`].
+    Data,
+    /// See [`path_outside_projects`].
+    OutsideProjects,
+    All,
 }
 
 /// Something that the user must know about a path.
@@ -81,8 +103,8 @@ pub(super) struct Producer {
 enum Notice {
     /// The user's file stays, because it is newer than the task.
     Edited,
-    /// The user's file stays, and is older than the task.
-    Occupied,
+    /// Another file has the name that a renamed result should have had.
+    Stale,
     Replaced,
     Renamed,
     /// A link or an empty directory is missing.
@@ -95,7 +117,8 @@ enum Room {
     Free,
     /// The user's file has the same content.
     Identical,
-    Refused(Notice),
+    /// The user's file stays, because it is newer than the task.
+    Edited,
 }
 
 #[derive(PartialEq, Eq)]
@@ -117,7 +140,8 @@ struct Places {
 pub(super) struct OutputDir {
     path: PathBuf,
     root: ConfinedDir,
-    consent: Consent,
+    names: Names,
+    remedy: Remedy,
     task_id: String,
     task_created: SystemTime,
     notices: BTreeMap<Notice, PathSample>,
@@ -162,6 +186,13 @@ pub(super) struct Origin {
     /// True if an earlier delivery may have saved the part's files. A file that is newer than the
     /// task is then kept, because it is either that copy or the user's edit of it.
     pub(super) is_repeated: bool,
+}
+
+impl Consent {
+    /// Returns the rule for a directory that has the rule `default` without consent.
+    pub(super) const fn names(self, default: Names) -> Names {
+        if self.keep_names { Names::All } else { default }
+    }
 }
 
 impl Saved {
@@ -222,11 +253,12 @@ impl OutputDir {
     }
 
     /// Prepares the directory for the files of one task.
-    pub(super) fn open(path: &Path, task: Producer, consent: Consent) -> Result<Self> {
+    pub(super) fn open(path: &Path, task: Producer, names: Names) -> Result<Self> {
         Ok(Self {
             path: path.to_owned(),
             root: Self::prepare(path)?,
-            consent,
+            names,
+            remedy: task.remedy,
             task_created: UNIX_EPOCH + Duration::from_millis(task.created.0),
             task_id: task.id,
             notices: BTreeMap::new(),
@@ -242,8 +274,7 @@ impl OutputDir {
         })
     }
 
-    /// Saves a file of a part, whose content `fill` writes. A refused file does not stop the
-    /// others; [`Self::refusal`] reports it.
+    /// Saves a file of a part, whose content `fill` writes.
     pub(super) fn save(
         &mut self,
         origin: &Origin,
@@ -252,34 +283,7 @@ impl OutputDir {
         fill: impl FnOnce(&mut dyn Write) -> io::Result<()>,
     ) -> Result<()> {
         check_path(path)?;
-        let mut places = self.places(origin, path);
-        if self.consent.keeps_names || !may_be_doctest(path) {
-            return self.save_at(origin, places, is_executable, fill);
-        }
-        // The content decides this file's name.
-        let mut text = tempfile::tempfile_in(&self.path)?;
-        fill(&mut text)?;
-        text.rewind()?;
-        if has_doctest(BufReader::new(&text))? {
-            places = Places {
-                shared: places.shared + UNTRUSTED,
-                own: places.own + UNTRUSTED,
-                is_renamed: true,
-            };
-        }
-        text.rewind()?;
-        self.save_at(origin, places, is_executable, |file| {
-            io::copy(&mut text, file).map(drop)
-        })
-    }
-
-    fn save_at(
-        &mut self,
-        origin: &Origin,
-        places: Places,
-        is_executable: bool,
-        fill: impl FnOnce(&mut dyn Write) -> io::Result<()>,
-    ) -> Result<()> {
+        let places = self.places(origin, path);
         let target = self.place(origin, places.shared, places.own)?;
         if places.is_renamed {
             self.note(Notice::Renamed, &target);
@@ -290,7 +294,37 @@ impl OutputDir {
             self.saved.insert(target, Saved::File);
             return Ok(fill(&mut io::sink())?);
         }
-        self.write(origin.part, &target, is_executable, None, fill)
+        self.write(origin.part, &target, is_executable, None, fill)?;
+
+        if places.is_renamed && self.differs(&original_path(&target), &target) {
+            self.note(Notice::Stale, &original_path(&target));
+        }
+        if self.names == Names::All {
+            self.remove_renamed_copy(&target);
+        }
+        Ok(())
+    }
+
+    /// Returns whether both files exist, with different contents.
+    fn differs(&self, left: &str, right: &str) -> bool {
+        let Ok(Some(left)) = ExistingFile::read(&self.root, left) else {
+            return false;
+        };
+        ExistingFile::read(&self.root, right)
+            .is_ok_and(|right| right.is_some_and(|right| right.content != left.content))
+    }
+
+    /// Removes the unchanged copy of a file that an earlier delivery has saved under another name.
+    fn remove_renamed_copy(&self, path: &str) {
+        let renamed = safe_path(path, path);
+        if renamed != path
+            && let Ok(Some(copy)) = ExistingFile::read(&self.root, &renamed)
+            && copy.writer.is_some()
+            && !self.differs(path, &renamed)
+        {
+            // A copy that remains does no harm.
+            _ = self.root.remove(renamed.as_ref());
+        }
     }
 
     /// Writes a file at its final path, unless the user's file must stay there. `modified` defaults
@@ -357,9 +391,9 @@ impl OutputDir {
         self.unsaved_parts.contains(&part)
     }
 
-    /// Explains the refused files, if there are any.
+    /// Names the old files that a script could take for the renamed results, if there are any.
     pub(super) fn refusal(&self) -> Option<String> {
-        self.explain(Notice::Occupied)
+        self.explain(Notice::Stale)
     }
 
     /// Says which files were replaced, if any.
@@ -367,20 +401,35 @@ impl OutputDir {
         self.explain(Notice::Replaced)
     }
 
+    /// Says which files were renamed, if any.
+    pub(super) fn renamings(&self) -> Option<String> {
+        self.explain(Notice::Renamed)
+    }
+
     fn explain(&self, notice: Notice) -> Option<String> {
         let paths = self.notices.get(&notice)?;
         let files = count(paths.count(), "file");
         let dir = self.path.display();
         let id = &self.task_id;
-        let fetch = format!("mesh30k task result {id} --out {dir}");
+        let fetch = match self.remedy {
+            Remedy::FetchHere => format!("mesh30k task result {id} --out {dir}"),
+            Remedy::Fetch | Remedy::Add(_) => format!("mesh30k task result {id}"),
+        };
+        let (again, keep_names) = match self.remedy {
+            Remedy::FetchHere | Remedy::Fetch => (
+                format!("run `{fetch}`"),
+                format!("run `{fetch} --keep-names`"),
+            ),
+            Remedy::Add(option) => ("repeat the command".to_owned(), format!("add {option}")),
+        };
         Some(match notice {
-            Notice::Occupied => format!(
-                "did not save {files} that would replace your own in {dir}: {paths}\n\
-                 Hosts choose these names. If you expect them, run `{fetch} --overwrite`"
+            Notice::Stale => format!(
+                "did not replace {files} in {dir}, because only data keeps its name: {paths}\n\
+                 The new versions end in .untrusted. If you trust the hosts, {keep_names}"
             ),
             Notice::Edited => format!(
                 "warning: kept {files} in {dir} that changed after the task began: {paths}\n\
-                 To get the task's version, move yours away and run `{fetch}`"
+                 To get the task's version, move yours away and {again}"
             ),
             Notice::Replaced => {
                 format!(
@@ -390,8 +439,7 @@ impl OutputDir {
             }
             Notice::Renamed => format!(
                 "warning: renamed {files} in {dir} that your tools might run: {paths}\n\
-                 If you trust the hosts, `mesh30k task result {id} --keep-names` saves the \
-                 original names"
+                 If you trust the hosts, {keep_names}"
             ),
             Notice::NotCreated => format!(
                 "warning: did not create these links or empty directories in {dir}: {paths}"
@@ -442,7 +490,7 @@ impl OutputDir {
         let warnings = self
             .notices
             .keys()
-            .filter(|notice| **notice != Notice::Occupied);
+            .filter(|notice| **notice != Notice::Stale);
         messages.extend(warnings.filter_map(|notice| self.explain(*notice)));
         let failed = sample(
             self.saved
@@ -467,14 +515,16 @@ impl OutputDir {
         })
     }
 
+    /// A directory's path ends with a slash. Its places do not.
     fn places(&self, origin: &Origin, path: &str) -> Places {
         let [shared, own] = [&origin.shared_dir, &origin.own_dir].map(|dir| {
             let path = format!("{dir}{path}");
-            if self.consent.keeps_names {
-                path
-            } else {
-                sanitise(&path, &origin.own_dir)
-            }
+            let renamed = match self.names {
+                Names::Data => safe_path(&path, &origin.own_dir),
+                Names::OutsideProjects => path_outside_projects(&path, &origin.own_dir),
+                Names::All => path,
+            };
+            renamed.trim_end_matches('/').to_owned()
         });
         let own = match origin.ending {
             Ending::Succeeded => own,
@@ -482,7 +532,7 @@ impl OutputDir {
             Ending::Stopped => format!("{STOPPED_DIR}/{own}"),
         };
         Places {
-            is_renamed: shared.strip_prefix(&origin.shared_dir) != Some(path),
+            is_renamed: shared.strip_prefix(&origin.shared_dir) != Some(path.trim_end_matches('/')),
             shared,
             own,
         }
@@ -544,10 +594,8 @@ impl OutputDir {
         let moved = match room {
             Room::Free => self.root.rename(from.as_ref(), to.as_ref()),
             Room::Identical => self.root.remove(from.as_ref()),
-            Room::Refused(Notice::Edited) if saved.writer.is_some() => {
-                self.root.remove(from.as_ref())
-            }
-            Room::Refused(_) => Ok(()),
+            Room::Edited if saved.writer.is_some() => self.root.remove(from.as_ref()),
+            Room::Edited => Ok(()),
         };
         let is_moved = moved.as_ref().is_err_and(ConfinedError::is_not_found)
             && self.root.file(to.as_ref()).is_ok();
@@ -582,8 +630,7 @@ impl OutputDir {
         Ok(match old.writer.as_deref() {
             Some(earlier) if old.content == content || Some(earlier) == writer => Room::Free,
             None if old.matches(content, is_executable) => Room::Identical,
-            None if old.modified >= self.task_created => Room::Refused(Notice::Edited),
-            None if !self.consent.overwrite => Room::Refused(Notice::Occupied),
+            None if old.modified >= self.task_created => Room::Edited,
             earlier => {
                 self.set_aside(path, earlier)?;
                 Room::Free
@@ -591,9 +638,9 @@ impl OutputDir {
         })
     }
 
-    /// Moves a file or a link to [`REPLACED_DIR`]. `writer` is the part that wrote it, if that is
-    /// known.
-    fn set_aside(&mut self, path: &str, writer: Option<&str>) -> io::Result<()> {
+    /// Moves a file, a link or a directory to [`REPLACED_DIR`]. `writer` is the part that wrote
+    /// it, if that is known.
+    pub(super) fn set_aside(&mut self, path: &str, writer: Option<&str>) -> io::Result<()> {
         let backup = match writer {
             Some(writer) => format!("{REPLACED_DIR}/{writer}/{path}"),
             None => format!("{REPLACED_DIR}/before-{}/{path}", self.task_id),
@@ -612,8 +659,8 @@ impl OutputDir {
     }
 
     fn record(&mut self, part: u32, path: &str, room: Room) {
-        if let Room::Refused(notice) = room {
-            self.note(notice, path);
+        if room == Room::Edited {
+            self.note(Notice::Edited, path);
             self.unsaved_parts.insert(part);
         } else {
             self.saved.insert(path.to_owned(), Saved::File);

@@ -13,7 +13,7 @@ use mesh30k_types::failure::FailureCode;
 use serde_json::{Value, json};
 
 use super::archive::{Archive, is_gone};
-use super::destination::RESULTS_DIR;
+use super::destination::results_dir;
 use super::ended_parts::EndedParts;
 use super::group;
 use crate::member_names::node_name;
@@ -331,11 +331,12 @@ fn summary_with_refund(task: &TaskStatus) -> String {
 pub(super) fn detached(task: &TaskStatus) -> Result<u8> {
     let mut out = Output::new(&json!({ "task": task }));
     out.line(task.id);
-    let files = match (&task.output_dir, &task.work_dir) {
+    let own_dir = task.work_dir.as_ref().and(results_dir());
+    let files = match (&task.output_dir, own_dir) {
         (Some(dir), _) => format!(" Its files will appear in {dir}."),
-        (None, Some(_)) => format!(
-            " Any files will appear in {RESULTS_DIR}/{}.",
-            task.id.short()
+        (None, Some(dir)) => format!(
+            " Any files will appear in {}.",
+            dir.join(task.id.short()).display()
         ),
         (None, None) => String::new(),
     };

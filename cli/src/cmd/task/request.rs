@@ -43,13 +43,14 @@ pub(crate) struct Request {
     /// Save the files that the program writes to out/ (WebAssembly: /out) in this directory, or
     /// with --project, all files.
     ///
-    /// All other files that a native job creates or changes go to mesh30k-results/ID/.
+    /// All other files that a native job creates or changes go to
+    /// ~/.local/share/mesh30k-results/ID/.
     #[arg(long = "out", short = 'o', value_name = "DIR", value_parser = crate::files::directory)]
     output: Option<PathBuf>,
     #[command(flatten)]
     consent: Consent,
     /// Print the task's id and return at once; continue with `task wait`.
-    #[arg(long, conflicts_with = "overwrite")]
+    #[arg(long, conflicts_with_all = ["overwrite", "keep_names"])]
     detach: bool,
     /// Let this always-on member keep the task, so that it continues while your machine is off.
     ///

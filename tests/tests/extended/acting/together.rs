@@ -85,7 +85,7 @@ fn labels_outputs_and_failures(lab: &Lab) {
     exits(
         ana,
         3,
-        "mesh30k run --all --out names -- which-host >lines",
+        "mesh30k run --all --out names --keep-names -- which-host >lines",
         &["(cleo)", "2 of 3 parts succeeded"],
     );
     assert_eq!(ok(ana, "sort lines"), "ana: ana ben: ben cleo: cleo");

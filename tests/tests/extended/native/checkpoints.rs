@@ -58,7 +58,7 @@ fn job_continues_after_a_drain_a_restart_a_retry_and_a_kill() {
     assert_eq!(
         ok(
             &ana,
-            &format!("mesh30k task files {id} --out ../look; cat ../look/runs.log")
+            &format!("mesh30k task files {id} --out ../look --keep-names; cat ../look/runs.log")
         ),
         "1"
     );
@@ -99,7 +99,7 @@ fn job_continues_after_a_drain_a_restart_a_retry_and_a_kill() {
     let end = exits(
         &ana,
         0,
-        &format!("mesh30k task wait {id} --out ../end"),
+        &format!("mesh30k task wait {id} --out ../end --keep-names"),
         &["had not flushed: runs.log"],
     );
     assert_eq!(end.stdout, "run 1\nrun 2\nrun 3\nrun 4\nrun 5 in 2020\n");

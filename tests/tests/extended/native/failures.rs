@@ -49,7 +49,12 @@ fn summary_names_each_input_and_cause(user: &Member) {
         user,
         &format!("mesh30k run --host ben --each mixed {limits} --detach -- sh {{}}"),
     );
-    let output = exits(user, 3, &format!("mesh30k task wait {id} --out kept"), &[]);
+    let output = exits(
+        user,
+        3,
+        &format!("mesh30k task wait {id} --out kept --keep-names"),
+        &[],
+    );
     for (name, _, cause) in cases {
         let is_listed = |line: &str| {
             [name, "on ben", cause]
@@ -115,7 +120,7 @@ fn cancelled_part_returns_its_incomplete_files(lab: &Lab) {
         &format!("mesh30k task cancel {id}"),
         &["incomplete files"],
     );
-    let fetch = format!("mesh30k task result {id} --out trained");
+    let fetch = format!("mesh30k task result {id} --out trained --keep-names");
     let fetched = exits(
         user,
         MESH_FAILED,
@@ -142,7 +147,7 @@ fn ctrl_c_saves_the_incomplete_files(user: &Member) {
     let run = start(
         user,
         "stopped",
-        &format!("exec mesh30k run --remote --out halted -- sh -c '{job}'"),
+        &format!("exec mesh30k run --remote --out halted --keep-names -- sh -c '{job}'"),
     );
     run.wait_for("step 2");
     let output = run.interrupt();
@@ -156,7 +161,8 @@ fn ctrl_c_saves_the_incomplete_files(user: &Member) {
 fn group_keeps_the_files_of_a_part_that_runs_out_of_time(lab: &Lab) {
     lab.install("ben", "survey", "echo quick");
     lab.install("cleo", "survey", "echo half >out/rows; sleep 600");
-    let run = "mesh30k run --all --remote --min 1 --timeout 10s --out surveyed -- survey";
+    let run =
+        "mesh30k run --all --remote --min 1 --timeout 10s --out surveyed --keep-names -- survey";
     exits(
         lab.ana(),
         0,
@@ -207,19 +213,15 @@ fn retry_runs_only_the_failed_parts(lab: &Lab) {
     lab.install("ben", "solve", "echo new | tee out/$1");
     let retried = exits(
         user,
-        MESH_FAILED,
+        0,
         &format!("mesh30k task retry --failed {id} --out solved"),
-        &["your own in solved: 2", "--overwrite"],
+        &["replaced 1 file in solved"],
     );
     assert_eq!(unwrapped(&retried.stdout), "old new old");
     assert_eq!(
-        read(user, "solved/2"),
+        ok(user, "cat solved/.replaced/before-*/2"),
         "earlier",
-        "a host must not replace the user's file"
-    );
-    ok(
-        user,
-        &format!("mesh30k task result {id} --out solved --overwrite"),
+        "the user's file must be kept"
     );
     assert_eq!(read(user, "solved/2"), "new\n");
 

@@ -174,12 +174,15 @@ fn image_sets_up_the_job(laptop: &Member) {
     write(
         laptop,
         "job.sh",
-        "test ! -e /old; echo $COLOUR $SIZE $SECRET $HOME $(cat /name) >result",
+        "test ! -e /old; echo $COLOUR $SIZE $SECRET $HOME $(cat /name) >result.txt",
     );
     let run = "SECRET=s mesh30k run --host host --project --out results --env SIZE=small --env \
         SECRET --image $R/first";
     ok(laptop, &format!("{run} -- sh -e job.sh"));
-    assert_eq!(read(laptop, "results/result"), "red small s /tmp first\n");
+    assert_eq!(
+        read(laptop, "results/result.txt"),
+        "red small s /tmp first\n"
+    );
 
     let run = "mesh30k run --host host --image $R/tool";
     let output = exits(

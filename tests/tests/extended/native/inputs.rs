@@ -27,7 +27,7 @@ fn awkward_names_come_back(user: &Member) {
     for name in &names {
         write(user, &format!("names/{name}.txt"), name);
     }
-    let each = "mesh30k run --remote --each names/ --out copies/";
+    let each = "mesh30k run --remote --each names/ --out copies/ --keep-names";
     ok(user, &format!("{each} -- cp {{}} out/{{name}}.copy"));
     exits(
         user,

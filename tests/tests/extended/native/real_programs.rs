@@ -29,7 +29,7 @@ make -C src
 rm src/*.o
 mv out local";
 
-const MESH_RUN: &str = "run='mesh30k run --remote --out mesh'
+const MESH_RUN: &str = "run='mesh30k run --remote --out mesh --keep-names'
 $run --each videos/ -- ffmpeg -i {} -threads 1 out/{name}.mp4
 $run --each videos/ -- sh -c 'xz -T1 >\"out/$1.xz\"' sh {name}
 $run --environment requirements.txt --array 1-20 -- python simulate.py --seed {index}

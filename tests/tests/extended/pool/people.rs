@@ -293,9 +293,9 @@ fn blobs_are_private(owner: &ApiClient, bob: &ApiClient) {
 }
 
 fn tasks_are_private(ana: &Member, bob: &User) {
-    let id = bob.ok("mesh30k run --detach --out results -- sh -c 'echo hail >out/a; exit 3'");
+    let id = bob.ok("mesh30k run --detach --out results -- sh -c 'echo hail >out/a.txt; exit 3'");
     bob.exits(3, &format!("mesh30k task wait {id}"), "");
-    assert_eq!(bob.ok("cat results/.failed/part-0/a"), "hail");
+    assert_eq!(bob.ok("cat results/.failed/part-0/a.txt"), "hail");
     bob.exits(3, &format!("mesh30k task retry --failed {id}"), "");
     assert_eq!(ana.api().find_task(&id).unwrap().output_dir, None);
     let eve = User::new(61_002);

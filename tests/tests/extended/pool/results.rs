@@ -30,7 +30,7 @@ fn result_above_the_quota_survives_a_kill_of_its_host() {
     let size = ok(
         &ana,
         &format!(
-            "mesh30k task wait {} --out trained && wc -c <trained/model",
+            "mesh30k task wait {} --out trained --keep-names && wc -c <trained/model",
             job.task
         ),
     );

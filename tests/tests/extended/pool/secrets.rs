@@ -82,7 +82,7 @@ fn executable_bit_survives(user: &Member) {
     write(user, "bin/plain", "");
     ok(
         user,
-        "chmod +x bin/script; mesh30k run --host ana --mount bin --out built -- bin/script",
+        "chmod +x bin/script; mesh30k run --host ana --mount bin --out built --keep-names -- bin/script",
     );
     ok(
         user,

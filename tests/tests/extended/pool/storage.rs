@@ -25,7 +25,7 @@ const STARTUP_GRACE: Duration = Duration::from_secs(60);
 fn one_collector_saves_all_detached_tasks() {
     let mut ana = started("ana", "init", "lab --native-jobs none");
     let blocker = occupy_all_cores(&ana);
-    let run = r#"mesh30k run --detach --memory 64MiB --out saved-$n -- sh -c "echo $n >out/a""#;
+    let run = r#"mesh30k run --detach --memory 64MiB --out saved-$n -- sh -c "echo $n >out/a.txt""#;
     ok(
         &ana,
         &format!("for n in 0 {}; do {run} & done; wait", numbers(9)),
@@ -41,7 +41,7 @@ fn one_collector_saves_all_detached_tasks() {
     wait_for_output(&ana, COUNT_COLLECTORS, "0");
     restart(&mut ana);
     ok(&ana, &format!("mesh30k task cancel {blocker}"));
-    wait_for_output(&ana, "cat saved-*/a || true", &numbers(9));
+    wait_for_output(&ana, "cat saved-*/a.txt || true", &numbers(9));
     wait_for_output(&ana, COUNT_COLLECTORS, "0");
     exits(
         &ana,
@@ -51,12 +51,12 @@ fn one_collector_saves_all_detached_tasks() {
     );
 
     // A new collector saves a part while its task still runs.
-    let parts = "sh -c '[ $0 = 1 ] || sleep 600; echo $0 >out/a' {index}";
+    let parts = "sh -c '[ $0 = 1 ] || sleep 600; echo $0 >out/a.txt' {index}";
     ok(
         &ana,
         &format!("mesh30k run --detach --memory 64MiB --out array --array 1-2 -- {parts}"),
     );
-    wait_for_output(&ana, "cat array/a || true", "1");
+    wait_for_output(&ana, "cat array/a.txt || true", "1");
     ok(&ana, "mesh30k task cancel --all");
     wait_for_output(&ana, COUNT_COLLECTORS, "0");
 }

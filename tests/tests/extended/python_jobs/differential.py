@@ -3,7 +3,7 @@
     PATH=$(.tools/lab.sh)/bin:$PATH TEST_HOSTS=ben python3 differential.py [PROJECT...]
 
 The host needs the same PATH, and both nodes need uv. A project is "equal", or "warned" if a warning names the cause of
-its difference, or else "SILENT". Each runs twice on the host: with the README's `--out results`, and without it.
+its difference, or else "SILENT". Each runs twice on the host: as in the README, and with `--out results`.
 """
 
 import hashlib
@@ -21,6 +21,7 @@ from common import HOSTS
 
 PROJECTS = tomllib.loads(Path(__file__).with_name("projects.toml").read_text())
 EQUAL_MIN = 12
+RESULTS = Path(os.environ.get("XDG_DATA_HOME") or Path.home() / ".local/share", "mesh30k-results")
 TASK_DIRECTORY = r"^mesh30k-results/\w+/"
 # These differ between two local runs, too.
 TOOL_STATE = {".git", ".venv", "__pycache__", ".pytest_cache", ".snakemake"}
@@ -40,12 +41,16 @@ def snapshot(root):
     return files
 
 
+def with_results(directory):
+    return snapshot(directory) | {f"{RESULTS.name}/{name}": content for name, content in snapshot(RESULTS).items()}
+
+
 def observe(directory, command, variables):
     """Returns the effects of a command by name, and its stderr."""
-    before = snapshot(directory)
+    before = with_results(directory)
     options = {"stdin": subprocess.DEVNULL, "capture_output": True, "text": True, "timeout": 900}
     ended = subprocess.run(command, cwd=directory, env={**os.environ, **variables}, **options)
-    after = snapshot(directory)
+    after = with_results(directory)
     effects = {name: after.get(name, "deleted") for name, _ in before.items() ^ after.items()}
     stdout = re.sub(r" in \d+\.\d+s.*", "", ended.stdout)
     return {**effects, "stdout": stdout, "exit code": ended.returncode}, ended.stderr
@@ -53,7 +58,7 @@ def observe(directory, command, variables):
 
 def without_prefix(effects, prefix):
     """Names each file as the program did."""
-    return {re.sub(prefix, "", name): effects[name] for name in effects.keys() - {"mesh30k-results/.gitignore"}}
+    return {re.sub(prefix, "", name): effects[name] for name in effects}
 
 
 def judge(project, local, remote, stderr):
@@ -88,7 +93,7 @@ def compare(name, project, top):
     local.update({f"~/{file}": content for file, content in snapshot(home).items() if not file.startswith(".")})
     assert local["exit code"] == project.get("exit", 0), f"{name} fails locally: {local}\n{stderr}"
 
-    runs = [(["--out", "results"], "^results/", project), ([], TASK_DIRECTORY, project)]
+    runs = [(["--out", "results", "--keep-names"], "^results/", project), ([], TASK_DIRECTORY, project)]
     if "remedy" in project:
         runs.append((project["remedy"].split(), TASK_DIRECTORY, {}))
     verdicts = set()
@@ -98,7 +103,7 @@ def compare(name, project, top):
         if "the files of failed parts are in" in stderr:
             prefix += r"(\.failed/part-0/)?"
         verdict, details = judge(excuses, without_prefix(local, prefix), without_prefix(remote, prefix), stderr)
-        print(f"{verdict:7}{name:18}{' '.join(options):15}{details}", flush=True)
+        print(f"{verdict:7}{name:18}{' '.join(options):28}{details}", flush=True)
         print(stderr, file=sys.stderr, flush=True)
         verdicts.add(verdict)
     return verdicts

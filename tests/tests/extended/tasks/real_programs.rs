@@ -128,7 +128,7 @@ fn compare(user: &Requester, name: &str, mounts: &[&str], args: &[&str], stdin: 
         "{status:?}"
     );
     assert_eq!(
-        user.ok(&format!("task result {task}")),
+        user.ok(&format!("task result {task} --keep-names")),
         String::from_utf8_lossy(&expected.stdout),
         "{name}"
     );

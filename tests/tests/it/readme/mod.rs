@@ -149,10 +149,14 @@ fn two_machines_connect_and_run_the_first_jobs() {
         fs::read_to_string(home.join("converted/first clip.mp4")).unwrap(),
         "frames"
     );
+    let results = fs::read_dir(home.join("data/mesh30k-results")).unwrap();
+    let results = results.last().unwrap().unwrap().path();
+    assert!(said.contains(results.to_str().unwrap()), "{said}");
     assert_eq!(
-        fs::read_to_string(home.join("my-project/results/rate")).unwrap(),
+        fs::read_to_string(results.join("results/rate")).unwrap(),
         "0.01"
     );
+    assert!(!home.join("my-project/results").exists());
 
     ask_several_models(&ana.shell);
 

@@ -15,8 +15,15 @@ use crate::cmd::task::output_dir::Ending;
 const CONTENT: &str = ">>> run()";
 const OVERWRITE: Consent = Consent {
     overwrite: true,
-    keeps_names: false,
+    keep_names: false,
 };
+const KEEP_NAMES: Consent = Consent {
+    overwrite: false,
+    keep_names: true,
+};
+
+/// The task's own directory, as seen from the project.
+const OWN_DIR: &str = "../data/5f";
 
 struct Project(TempDir);
 
@@ -24,12 +31,20 @@ impl Project {
     /// The files are older than the task.
     fn with(files: &[&str]) -> Self {
         let root = tempfile::tempdir().unwrap();
-        for path in files.iter().map(|name| root.path().join(name)) {
+        fs::create_dir(root.path().join("project")).unwrap();
+        for path in files
+            .iter()
+            .map(|name| root.path().join("project").join(name))
+        {
             fs::create_dir_all(path.parent().unwrap()).unwrap();
             fs::write(&path, "mine").unwrap();
             File::open(path).unwrap().set_modified(UNIX_EPOCH).unwrap();
         }
         Self(root)
+    }
+
+    fn path(&self, name: &str) -> PathBuf {
+        self.0.path().join("project").join(name)
     }
 
     /// Each part is a list of `file`, `directory/` and `link>target`.
@@ -40,16 +55,24 @@ impl Project {
         consent: Consent,
         parts: &[&str],
     ) -> Destination {
-        let root = self.0.path().canonicalize().unwrap();
+        let root = self.path("").canonicalize().unwrap();
         let out = out.map(|out| root.join(out));
         let task = Producer {
             id: "5f".to_owned(),
             created: TimeMs(1_000_000),
+            remedy: Remedy::FetchHere,
         };
-        let mut destination =
-            Destination::open(task, outputs, Some(&root), out.as_deref(), consent)
-                .unwrap()
-                .unwrap();
+        let results_dir = Some(self.0.path().join("data"));
+        let mut destination = Destination::open(
+            task,
+            outputs,
+            results_dir,
+            Some(&root),
+            out.as_deref(),
+            consent,
+        )
+        .unwrap()
+        .unwrap();
         for (part, entries) in (0..).zip(parts) {
             let mut index = OutputIndex::new(Exit::Code(0), 0, 0);
             for entry in entries.split_whitespace() {
@@ -82,7 +105,7 @@ impl Project {
         let tests =
             r"-mindepth 1 -type f -printf %P\n -o -type l -printf %P>%l\n -o -empty -printf %P/\n";
         let found = Command::new("find")
-            .arg(self.0.path().join(dir))
+            .arg(self.path(dir))
             .args(tests.split(' '))
             .output()
             .unwrap();
@@ -91,7 +114,7 @@ impl Project {
     }
 
     fn read(&self, path: &str) -> String {
-        fs::read_to_string(self.0.path().join(path)).unwrap()
+        fs::read_to_string(self.path(path)).unwrap()
     }
 }
 
@@ -110,17 +133,13 @@ fn every_file_has_one_place() {
     ] {
         let project = Project::with(&[]);
         let messages = project
-            .deliver(outputs, out, Consent::default(), &[entries])
+            .deliver(outputs, out, KEEP_NAMES, &[entries])
             .messages(true);
         assert_eq!(
-            [project.list("results"), project.list("mesh30k-results/5f")],
+            [project.list("results"), project.list(OWN_DIR)],
             [in_out, in_own]
         );
-        assert!(
-            messages.concat().contains("mesh30k-results/5f: fit"),
-            "{messages:?}"
-        );
-        assert_eq!(project.read("mesh30k-results/.gitignore"), "*\n");
+        assert!(messages.concat().contains("data/5f: fit"), "{messages:?}");
     }
     let project = Project::with(&[]);
     assert!(
@@ -136,8 +155,8 @@ fn every_file_has_one_place() {
 fn hostile_host_plants_no_code_even_with_consent() {
     let planted = ".envrc .git/config .git/hooks/pre-commit a/.GIT/config a/.gitignore bare/HEAD \
         conftest.py conftest.py.untrusted a/test_a.py a/test.txt a/b.test.js a/__pycache__/a.pyc \
-        .failed/a \x1b[2J a/__mocks__/lodash.js mesh30k-results/0/a b/conftest.py>../.envrc";
-    for out in [None, Some("results"), Some(".")] {
+        .failed/a \x1b[2J a/__mocks__/lodash.js a/test/b.js a/unknown.type b/conftest.py>../.envrc";
+    for out in [Some("results"), Some(".")] {
         let project = Project::with(&[".git/config"]);
         let mut destination =
             project.deliver(Outputs::Project, out, OVERWRITE, &[planted, "grid/.zarray"]);
@@ -161,18 +180,44 @@ fn hostile_host_plants_no_code_even_with_consent() {
 }
 
 #[test]
+fn results_stay_outside_the_project_by_default() {
+    let project = Project::with(&[]);
+    let files = ".git/config .hydra/a.yaml test_a.py";
+    let delivered = project.deliver(Outputs::Project, None, Consent::default(), &[files]);
+    assert_eq!(project.list(""), "");
+    assert_eq!(
+        project.list(OWN_DIR),
+        ".git.untrusted/config .hydra/a.yaml test_a.py"
+    );
+    assert!(delivered.messages(true).concat().contains("data/5f: "));
+}
+
+#[test]
+fn own_directory_inside_the_project_takes_only_data() {
+    let home = tempfile::tempdir().unwrap();
+    let task = Producer {
+        id: "5f".to_owned(),
+        created: TimeMs(0),
+        remedy: Remedy::FetchHere,
+    };
+    let results_dir = Some(home.path().join("data"));
+    let work_dir = Some(home.path());
+    let consent = Consent::default();
+    let opened = Destination::open(task, Outputs::Project, results_dir, work_dir, None, consent);
+    let mut dir = opened.unwrap().unwrap().create(Place::Own).unwrap();
+    let origin = Origin::new(0, "", Ending::Succeeded);
+    dir.save(&origin, "a.test.js", false, |_| Ok(())).unwrap();
+    assert!(home.path().join("data/5f/a.test.js.untrusted").exists());
+}
+
+#[test]
 fn links_lead_only_to_the_files_of_their_task() {
     let project = Project::with(&["results/secret"]);
     let hostile = "root>/etc up>.. d/top>.. chain>d/top/.. loop>loop d/self>../d leak>secret \
-        secret test.txt>d/f dir/below>../d/f";
+        dir/below>../d/f";
     let entries = format!("d/f dir>d e/so>so.1 e/so.1>../d/f {hostile}");
     let messages = project
-        .deliver(
-            Outputs::Project,
-            Some("results"),
-            Consent::default(),
-            &[&entries],
-        )
+        .deliver(Outputs::Project, Some("results"), KEEP_NAMES, &[&entries])
         .messages(true);
     assert_eq!(
         project.list("results"),
@@ -187,12 +232,28 @@ fn links_lead_only_to_the_files_of_their_task() {
 }
 
 #[test]
+fn links_follow_renamed_files() {
+    let project = Project::with(&[]);
+    let entries = "1>d d/a.py test.txt>d/a.py empty/ .hidden/";
+    project.deliver(
+        Outputs::Project,
+        Some("results"),
+        Consent::default(),
+        &[entries],
+    );
+    assert_eq!(
+        project.list("results"),
+        ".hidden.untrusted/ 1>d d/a.py.untrusted empty/ test.txt.untrusted>d/a.py.untrusted"
+    );
+}
+
+#[test]
 fn links_follow_files_that_collide() {
     let project = Project::with(&[]);
     project.deliver(
         Outputs::Project,
         Some("results"),
-        Consent::default(),
+        KEEP_NAMES,
         &["a last>a", "a b last>b"],
     );
     assert_eq!(
@@ -204,18 +265,18 @@ fn links_follow_files_that_collide() {
 #[test]
 fn project_changes_only_after_consent_and_keeps_edits() {
     let project = Project::with(&["edited", "test_old.py"]);
-    fs::write(project.0.path().join("edited"), "edit").unwrap();
+    fs::write(project.path("edited"), "edit").unwrap();
     let mut destination = project.deliver(
         Outputs::Project,
         Some("."),
         OVERWRITE,
-        &["edited new test_old.py"],
+        &["edited new.csv test_old.py"],
     );
     assert_eq!(project.read("test_old.py"), "mine");
     destination.update_project().unwrap();
     let paths = [
         "edited",
-        "new",
+        "new.csv",
         "test_old.py",
         ".replaced/before-5f/test_old.py",
     ];
@@ -223,7 +284,7 @@ fn project_changes_only_after_consent_and_keeps_edits() {
         paths.map(|path| project.read(path)),
         ["edit", CONTENT, CONTENT, "mine"]
     );
-    assert_eq!(project.list("mesh30k-results/5f"), "edited");
+    assert_eq!(project.list(OWN_DIR), "edited.untrusted");
 }
 
 #[test]

@@ -11,7 +11,6 @@ use anyhow::{Result, ensure};
 use mesh30k_types::blob::{check_path, is_inner_link};
 
 use super::{Ending, Notice, Origin, OutputDir, Saved};
-use crate::cmd::task::file_names::may_be_doctest;
 
 /// Maximum length of a chain of links, as in `libz.so -> libz.so.1 -> libz.so.1.3`.
 const HOPS_MAX: usize = 8;
@@ -19,6 +18,7 @@ const HOPS_MAX: usize = 8;
 /// A link, or an empty directory if it has no target.
 pub(super) struct Deferred {
     origin: Origin,
+    /// That of a directory ends with a slash.
     path: String,
     target: Option<String>,
 }
@@ -73,9 +73,10 @@ impl OutputDir {
         path: &str,
         target: Option<&str>,
     ) {
+        let slash = if target.is_some() { "" } else { "/" };
         self.deferred.push(Deferred {
             origin: origin.clone(),
-            path: path.to_owned(),
+            path: format!("{path}{slash}"),
             target: target.map(str::to_owned),
         });
     }
@@ -109,6 +110,7 @@ impl OutputDir {
             let is_created = match &target {
                 Some(target) => self
                     .saved_place(&origin, target)
+                    .or_else(|| self.saved_place(&origin, &format!("{target}/")))
                     .is_some_and(|target| self.link(&place, &target).is_ok()),
                 None => self.create_directory(&place).is_ok(),
             };
@@ -149,7 +151,7 @@ impl OutputDir {
     /// Creates a link. It replaces only a link that an earlier task could have created.
     pub(super) fn link(&mut self, path: &str, target: &str) -> Result<()> {
         ensure!(
-            !Path::new(path).starts_with(target) && !may_be_doctest(path),
+            !Path::new(path).starts_with(target),
             "the link {path:?} is not safe"
         );
         let text = link_text(path, target);

@@ -7,10 +7,10 @@ use std::{fs, io};
 use anyhow::{Context as _, Result};
 use mesh30k_files::confined::is_hidden;
 use mesh30k_ledger::types::visible;
+use mesh30k_types::result_names::{UNTRUSTED, original_path};
 
 use super::links::link_text;
-use super::{Notice, OutputDir, Saved};
-use crate::cmd::task::file_names::UNTRUSTED;
+use super::{Names, Notice, OutputDir, Saved};
 use crate::cmd::task::provenance::ExistingFile;
 
 impl OutputDir {
@@ -32,7 +32,7 @@ impl OutputDir {
                 Saved::Link(target) => self
                     .root
                     .read_link(to.as_ref())
-                    .is_ok_and(|old| old == link_text(&to, target)),
+                    .is_ok_and(|old| old == link_text(&to, &self.project_path(target))),
                 Saved::Directory => self.root.directory(to.as_ref()).is_ok(),
             };
             if !is_present {
@@ -62,9 +62,15 @@ impl OutputDir {
                     self.write(0, &to, is_executable, modified, |copy| {
                         io::copy(&mut file, copy).map(drop)
                     })?;
+                    if self.names == Names::All {
+                        self.remove_renamed_copy(&to);
+                    }
                     self.saved.contains_key(&to)
                 }
-                Saved::Link(target) => self.link(&to, target).is_ok(),
+                Saved::Link(target) => {
+                    let target = self.project_path(target);
+                    self.link(&to, &target).is_ok()
+                }
                 Saved::Directory => self.create_directory(&to).is_ok(),
             };
             if to.contains(UNTRUSTED) {
@@ -88,15 +94,11 @@ impl OutputDir {
     /// A changed version of one of the project's visible files, such as a formatted test, gets its
     /// real name back.
     fn project_path(&self, staged: &str) -> String {
-        let original: Vec<_> = staged
-            .split('/')
-            .map(|name| name.strip_suffix(UNTRUSTED).unwrap_or(name))
-            .collect();
-        let original = original.join("/");
+        let original = original_path(staged);
         let is_ordinary =
             !original.contains(UNTRUSTED) && !Path::new(&original).iter().any(is_hidden);
         let is_known =
-            is_ordinary && !self.consent.keeps_names && self.root.file(original.as_ref()).is_ok();
+            is_ordinary && self.names != Names::All && self.root.file(original.as_ref()).is_ok();
         if is_known {
             original
         } else {

@@ -8,11 +8,12 @@ fn task(id: &str) -> Producer {
     Producer {
         id: id.to_owned(),
         created: TimeMs(1_000_000),
+        remedy: Remedy::FetchHere,
     }
 }
 
 fn open(path: &Path) -> OutputDir {
-    OutputDir::open(path, task("5f"), Consent::default()).unwrap()
+    OutputDir::open(path, task("5f"), Names::All).unwrap()
 }
 
 fn write_before_task(path: &Path, content: &str) {
@@ -33,7 +34,7 @@ fn save(dir: &mut OutputDir, part: u32, path: &str) -> Result<()> {
 fn concurrent_tasks_lose_no_result() {
     let home = tempfile::tempdir().unwrap();
     let deliver = |id: &str| {
-        let mut dir = OutputDir::open(home.path(), task(id), Consent::default()).unwrap();
+        let mut dir = OutputDir::open(home.path(), task(id), Names::All).unwrap();
         dir.save(
             &Origin::new(0, "", Ending::Succeeded),
             "score",
@@ -189,56 +190,51 @@ fn failed_write_keeps_the_old_file() {
 }
 
 #[test]
-fn host_neither_replaces_nor_moves_the_users_files() {
+fn host_replaces_only_data_and_the_old_file_is_kept() {
     let home = tempfile::tempdir().unwrap();
     let read = |path: &str| fs::read_to_string(home.path().join(path)).unwrap();
-    write_before_task(&home.path().join("Makefile"), "mine");
-    write_before_task(&home.path().join("known"), "1");
+    for path in ["Makefile", "fit.txt"] {
+        write_before_task(&home.path().join(path), "mine");
+    }
+    let mut dir = OutputDir::open(home.path(), task("5f"), Names::Data).unwrap();
+    for path in ["Makefile", "fit.txt"] {
+        save(&mut dir, 0, path).unwrap();
+    }
+    assert_eq!(["Makefile", "Makefile.untrusted"].map(read), ["mine", "0"]);
+    assert_eq!(
+        ["fit.txt", ".replaced/before-5f/fit.txt"].map(read),
+        ["0", "mine"]
+    );
+    assert!(dir.refusal().unwrap().ends_with("--keep-names`"));
+
     let mut dir = open(home.path());
-    for (part, path) in [
-        (0, "Makefile"),
-        (0, "new"),
-        (1, "known"),
-        (2, "Makefile"),
-        (2, "known"),
-    ] {
+    save(&mut dir, 0, "Makefile").unwrap();
+    assert_eq!(
+        ["Makefile", ".replaced/before-5f/Makefile"].map(read),
+        ["0", "mine"]
+    );
+    assert!(dir.refusal().is_none() && !home.path().join("Makefile.untrusted").exists());
+}
+
+#[test]
+fn collision_does_not_move_the_users_file() {
+    let home = tempfile::tempdir().unwrap();
+    write_before_task(&home.path().join("known"), "1");
+    fs::write(home.path().join("edited"), "mine").unwrap();
+    let mut dir = open(home.path());
+    for (part, path) in [(0, "edited"), (1, "known"), (2, "edited"), (2, "known")] {
         save(&mut dir, part, path).unwrap();
     }
-    assert_eq!(["Makefile", "known", "new"].map(read), ["mine", "1", "0"]);
-    assert_eq!(
-        home.path().read_dir().unwrap().count(),
-        4,
-        "these files and part-2"
-    );
+    let read = |path: &str| fs::read_to_string(home.path().join(path)).unwrap();
+    assert_eq!(["edited", "known"].map(read), ["mine", "1"]);
     assert_eq!([0, 1].map(|part| dir.is_unsaved(part)), [true, false]);
-    assert!(dir.refusal().unwrap().ends_with("--overwrite`"));
-
-    let mut dir = OutputDir::open(
-        home.path(),
-        task("5f"),
-        Consent {
-            overwrite: true,
-            keeps_names: false,
-        },
-    )
-    .unwrap();
-    save(&mut dir, 0, "Makefile").unwrap();
-    assert_eq!(read("Makefile"), "0");
 }
 
 #[test]
 fn hidden_names_need_their_own_consent() {
-    for keeps_names in [false, true] {
+    for (names, keeps_names) in [(Names::Data, false), (Names::All, true)] {
         let home = tempfile::tempdir().unwrap();
-        let mut dir = OutputDir::open(
-            home.path(),
-            task("5f"),
-            Consent {
-                overwrite: true,
-                keeps_names,
-            },
-        )
-        .unwrap();
+        let mut dir = OutputDir::open(home.path(), task("5f"), names).unwrap();
         for path in [
             ".profile",
             "repo/.git/hooks/pre-commit",
@@ -270,7 +266,7 @@ fn hidden_names_need_their_own_consent() {
 }
 
 #[test]
-fn rerun_replaces_only_unchanged_results() {
+fn rerun_keeps_each_file_that_it_replaces() {
     let home = tempfile::tempdir().unwrap();
     let mut first = open(home.path());
     for path in ["same", "edited", "model"] {
@@ -279,13 +275,18 @@ fn rerun_replaces_only_unchanged_results() {
     write_before_task(&home.path().join("edited"), "x");
     fs::rename(home.path().join("model"), home.path().join("best")).unwrap();
     let mut second = open(home.path());
-    for (path, expected) in [("same", "1"), ("edited", "x"), ("best", "0")] {
+    let read = |path: &str| fs::read_to_string(home.path().join(path)).unwrap();
+    for (path, backup, old) in [
+        ("same", "5f/same", "0"),
+        ("edited", "before-5f/edited", "x"),
+    ] {
         save(&mut second, 1, path).unwrap();
-        assert_eq!(
-            fs::read_to_string(home.path().join(path)).unwrap(),
-            expected
-        );
+        assert_eq!([path, &format!(".replaced/{backup}")].map(read), ["1", old]);
     }
+
+    // Its new name has made this file the user's, and it is newer than the task.
+    save(&mut second, 1, "best").unwrap();
+    assert_eq!(read("best"), "0");
 }
 
 #[test]

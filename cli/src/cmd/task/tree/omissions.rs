@@ -22,7 +22,7 @@ const SECRETS: &str = "
 ";
 /// What no job misses.
 const CACHES: &str = "__pycache__ .pytest_cache .mypy_cache .ruff_cache .ipynb_checkpoints \
-    .DS_Store .replaced mesh30k-results";
+    .DS_Store .replaced";
 /// Version control, test environments, and the incomplete results of earlier tasks.
 const TOOL_DIRS: &str = ".git .hg .svn .jj .tox .nox .pixi .failed .stopped";
 /// A larger file is not searched for a private key.

@@ -1,5 +1,5 @@
-//! Warns about what a project's code uses besides its files: variables, outside paths, git, earlier
-//! results and the locale.
+//! Warns about what a project's code uses besides its files: variables, outside paths, git and the
+//! locale.
 //!
 //! A job has none of these, and a script often continues without them, with another result. This
 //! searches the text of the command and the source files, so it misses names that are computed.
@@ -12,7 +12,6 @@ use std::path::Path;
 use mesh30k_client::blobs::{LocalEntry, LocalTree};
 
 use super::{SYSTEM_DIRS, TMP, is_below, relative, summary};
-use crate::cmd::task::destination::RESULTS_DIR;
 
 /// The extensions of shell scripts, and of other code whose usual commands follow the locale.
 const SCRIPTS: &str = "sh bash zsh sbatch slurm mk smk r rmd qmd";
@@ -47,7 +46,6 @@ struct Mentions {
     variables: BTreeSet<String>,
     paths: BTreeSet<String>,
     git: bool,
-    earlier_results: bool,
     locale: bool,
 }
 
@@ -67,7 +65,6 @@ impl Mentions {
                 self.locale |=
                     word == "setlocale" || (is_script && is_among(word, LOCALE_COMMANDS));
             }
-            self.earlier_results |= line.contains(RESULTS_DIR);
             self.paths
                 .extend(joined_path(line).filter(|_| self.paths.len() < PATHS_MAX));
             let line = HOME_SPELLINGS
@@ -134,14 +131,6 @@ pub(super) fn notices(
     if mentions.git && !files.contains_key(".git") && root.join(".git").exists() {
         notices
             .push("warning: not sent: \".git\"; if the job runs git, add --mount .git".to_owned());
-    }
-    if mentions.earlier_results
-        && root.join(RESULTS_DIR).exists()
-        && !files.keys().any(|name| is_below(name, RESULTS_DIR))
-    {
-        notices.push(format!(
-            "warning: not sent: {RESULTS_DIR:?}; if the job reads it, add --mount {RESULTS_DIR}"
-        ));
     }
     let locale = ["LC_ALL", "LC_COLLATE", "LANG"]
         .iter()
@@ -242,7 +231,6 @@ mod tests {
         let home = tempfile::tempdir().unwrap();
         let root = home.path().join("project");
         fs::create_dir_all(root.join(".git")).unwrap();
-        fs::create_dir(root.join(RESULTS_DIR)).unwrap();
         fs::create_dir(home.path().join("data")).unwrap();
         let unsent = [
             ("HOME", home.path().to_str().unwrap()),
@@ -266,11 +254,6 @@ mod tests {
                 "a.R",
                 r#"file.path(Sys.getenv("HOME"), "data")"#,
                 Some("\"~/data\""),
-            ),
-            (
-                "a.py",
-                "glob('mesh30k-results/*/score')",
-                Some("--mount mesh30k-results"),
             ),
             (".Rprofile", "Sys.getenv('RATE')", Some("\"RATE\"")),
             ("named.tcl", "puts $env(RATE)", Some("\"RATE\"")),
