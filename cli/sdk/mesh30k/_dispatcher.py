@@ -257,7 +257,7 @@ class Dispatcher:
             except (Refused, OSError) as error:
                 part.future.fail(JobFailed(f"cannot read the output of {origin}: {error}"))
                 return False
-            part.future.complete(lambda: part.read(Output(archive, row["result"]["exit"], origin)))
+            part.future.complete(lambda: part.read(Output(archive, row["result"]["exit"], origin, batch.id)))
         return True
 
     def _acknowledge(self, batch: Batch, indexes: list[int]) -> None:

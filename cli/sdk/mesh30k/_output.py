@@ -68,10 +68,12 @@ class Section:
 
 
 class Output:
-    """What one part produced. `ending` is its `Exit` as JSON, and `origin` names the part for people."""
+    """What one part produced. `ending` is its `Exit` as JSON, and `origin` names the part, and `task` is its task's id."""
 
-    def __init__(self, archive: IO[bytes], ending: Any, origin: str) -> None:
+    def __init__(self, archive: IO[bytes], ending: Any, origin: str, task: str = "") -> None:
+        self.archive = archive
         self.origin = origin
+        self.task = task
         self._ending: dict[str, Any] = {ending: None} if isinstance(ending, str) else ending
         index = io.BytesIO(read_exactly(archive, read_integer(archive, 4)))
         # The archive is fetched after `ending`, so it may come from a later run.

@@ -12,8 +12,7 @@ import re
 import sys
 from collections.abc import AsyncIterator, Iterable
 from concurrent.futures import Future
-from contextlib import suppress
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from functools import cached_property, partial
 from pathlib import Path
 from typing import Any, Optional
@@ -32,8 +31,8 @@ from mesh30k._output import CHUNK_BYTES, Output
 from mesh30k._state import fingerprint, nested_code, summarize
 from mesh30k._view import View, explain, inherited_variables
 
+from ._command import find_command, unpack
 from ._container import WORK_DIR, Images, check_supported, command_line
-from ._files import store_result
 from ._job import describe, key
 from ._listing import list_workflow
 from ._software import software
@@ -70,6 +69,20 @@ class ExecutorSettings(ExecutorSettingsBase):
         default=None, metadata={"help": "Member names or node ids, separated by commas. Default: every member."}
     )
     allow_network: bool = field(default=False, metadata={"help": "Let jobs use the network, on hosts that allow it."})
+    keep_names: bool = field(
+        default=False, metadata={"help": "Trust the hosts: let any file in a directory() output keep its name."}
+    )
+
+
+@dataclass(frozen=True)
+class Declared:
+    """The files that a job may return, relative to `root`."""
+
+    root: Path
+    outputs: list[str]
+    logs: list[str]
+    #: Whether the workflow goes on to read the outputs.
+    is_used: bool
 
 
 class Executor(RemoteExecutor):
@@ -77,7 +90,9 @@ class Executor(RemoteExecutor):
 
     def __post_init__(self) -> None:
         settings = self.executor_settings or ExecutorSettings()
+        self._keeps_names = settings.keep_names
         try:
+            find_command()
             environment, code = software(settings.environment)
             self._client = Client()
             hosts = self._client.resolve_hosts(settings.hosts.split(",") if settings.hosts else [], "--mesh30k-hosts")
@@ -165,7 +180,7 @@ class Executor(RemoteExecutor):
             "mounts": [self._sources, self._uploader.mount("/workflow", inputs)],
         }
         program = {**self._program, "resources": resource_request(job)}
-        store = partial(self._finish, root, outputs, logs)
+        store = partial(self._finish, Declared(root, outputs, logs, self._is_used(members)))
         return self._dispatcher.submit(f"snakemake {job.name}", program, part, store)
 
     def _submit_in_container(self, job: Any) -> Future[Any]:
@@ -195,18 +210,43 @@ class Executor(RemoteExecutor):
             "args": args,
             "mounts": [self._uploader.mount(f"/{WORK_DIR}", entries)],
         }
-        store = partial(self._finish_in_container, root, outputs, logs)
+        store = partial(self._finish_in_container, Declared(root, outputs, logs, self._is_used([job])))
         return self._dispatcher.submit(f"snakemake {job.name}", program, part, store)
 
-    def _finish_in_container(self, root: Path, outputs: list[str], logs: list[str], output: Output) -> None:
+    def _is_used(self, members: list[Any]) -> bool:
+        later = (job for member in members for job in self.dag.depending.get(member, ()))
+        return any(member.is_checkpoint for member in members) or not all(job.is_norun for job in later)
+
+    def _store_logs(self, declared: Declared, output: Output) -> None:
+        self._store(declared.root, declared.logs, output)
+
+    def _store_result(self, declared: Declared, output: Output) -> None:
+        """Stores the logs. Then stores the outputs, or raises the job's failure."""
+        if failure := output.failure("the rule's mem_mb", "the rule's runtime"):
+            self._store_logs(declared, output)
+            raise failure
+        if self._store(declared.root, declared.logs + declared.outputs, output) and declared.is_used:
+            raise JobFailed(
+                f"later jobs would miss the renamed files of {output.origin}; "
+                "if you trust the hosts, add --mesh30k-keep-names"
+            )
+
+    def _store(self, root: Path, paths: list[str], output: Output) -> bool:
+        """Returns whether a file was renamed."""
+        report = unpack(root, paths, output, self._keeps_names)
+        for warning in report["warnings"]:
+            self.logger.warning(f"mesh30k: {warning.removeprefix('warning: ')}")
+        return bool(report["has_renamed_files"])
+
+    def _finish_in_container(self, declared: Declared, output: Output) -> None:
         def is_declared(name: str) -> bool:
-            return any(Path(name).is_relative_to(Path(WORK_DIR, path)) for path in outputs + logs)
+            return any(Path(name).is_relative_to(Path(WORK_DIR, path)) for path in declared.outputs + declared.logs)
 
         print_section(output.stdout, sys.stdout)
         if links := [name.removeprefix(f"{WORK_DIR}/") for name in output.links if is_declared(name)]:
-            store_result(root, [], logs, output)
+            self._store_result(replace(declared, outputs=[]), output)
             raise JobFailed(f"{output.origin} cannot return the links {links!r}; write copies")
-        store_result(root, outputs, logs, output)
+        self._store_result(declared, output)
         # Programs report their progress there, and no Snakemake on the host adds its own.
         print_section(output.stderr, sys.stderr)
         lost = [name.removeprefix(f"{WORK_DIR}/") for name in output.files if not is_declared(name)]
@@ -214,22 +254,21 @@ class Executor(RemoteExecutor):
             warnings = [f"its change to {name} is lost; declare it as an output" for name in lost]
             self.logger.warning(f"mesh30k: {explain(output.origin, warnings)}")
 
-    def _finish(self, root: Path, outputs: list[str], logs: list[str], output: Output) -> None:
+    def _finish(self, declared: Declared, output: Output) -> None:
         print_section(output.stdout, sys.stdout)
         trace = output.files.get("trace.jsonl")
         report = [*map(json.loads, trace.read().splitlines())] if trace else []
-        view = View(str(root), FILE_ADVICE, VARIABLE_ADVICE)
+        view = View(str(declared.root), FILE_ADVICE, VARIABLE_ADVICE)
         # An undeclared file is often only temporary.
         warnings = view.differences(entry for entry in report if entry[0] == "written")
         warnings += (f"{name} {NOT_SENT}" for kind, name, _ in report if kind == "placeholder")
         differences = view.differences(entry for entry in report if entry[0] != "written")
-        for name in denied_files(root, logs, output):
+        for name in denied_files(declared.root, declared.logs, output):
             differences.append(f"{name} {NOT_SENT}")
         if differences:
-            with suppress(JobFailed):
-                store_result(root, [], logs, output)
+            self._store_logs(declared, output)
             raise HostMismatch(explain(output.origin, differences))
-        store_result(root, outputs, logs, output)
+        self._store_result(declared, output)
         warnings += json.loads(output.files["warnings.json"].read())
         if warnings:
             self.logger.warning(f"mesh30k: {explain(output.origin, warnings)}")

@@ -1,15 +1,15 @@
 # Rules with `container:`. Most images have no Python, so the job runs only the rule's shell command, without Snakemake.
 
-import json
 import os
-import subprocess
 from typing import Any
 
 from snakemake.shell import shell
 
 from mesh30k._client import Client, Json
 
-# The job's directory has the name below which `store_result` looks for files.
+from ._command import run_task_command
+
+# The job's directory has the name below which `mesh30k task unpack` looks for files.
 WORK_DIR = "files"
 
 
@@ -34,14 +34,7 @@ class Images:
 def pull(url: str) -> Json:
     if url.endswith((".sif", ".simg")):
         raise ValueError(f"cannot run the Apptainer image {url}; use docker://NAME, or a .tar file from `docker save`")
-    try:
-        done = subprocess.run(["mesh30k", "task", "pull", "--json", "--", url], capture_output=True, text=True)
-    except FileNotFoundError as error:
-        raise ValueError("a rule with `container:` needs the command mesh30k on your PATH") from error
-    if done.returncode != 0:
-        raise ValueError(done.stderr.strip() or done.stdout.strip())
-    image: Json = json.loads(done.stdout)
-    return image
+    return run_task_command("pull", "--", url)
 
 
 def check_supported(job: Any, uses_conda: bool) -> None:

@@ -11,11 +11,11 @@ rule on_the_host:
 checkpoint split:
     input: "the input.txt"
     output: directory("parts/split")
-    shell: "mkdir -p {output}/empty; cat {input:q} /name > {output}/a; echo \" $COLOUR \" >> {output}/a; echo > undeclared"
+    shell: "mkdir -p {output}/empty; cat {input:q} /name > {output}/a.txt; echo \" $COLOUR \" >> {output}/a.txt; echo > undeclared"
 
 
 rule join:
-    input: lambda _: f"{checkpoints.split.get().output[0]}/a"
+    input: lambda _: f"{checkpoints.split.get().output[0]}/a.txt"
     output: "joined.txt"
     container: f"docker://{config['registry']}/two"
     shell: "cat {input} /name > {output}"

@@ -1,9 +1,7 @@
 """The Snakemake plugin against a running node. Needs snakemake and pytest."""
 
-import io
 import shutil
 import signal
-import struct
 import subprocess
 import sys
 from pathlib import Path
@@ -12,9 +10,8 @@ import pytest
 import snakemake.common.tests
 from common import HOSTS, running_task
 from mesh30k._client import Client
-from mesh30k._output import Output
 from snakemake_executor_plugin_mesh30k import ExecutorSettings
-from snakemake_executor_plugin_mesh30k._files import store_result
+from snakemake_executor_plugin_mesh30k._software import software
 
 sys.path.append(str(Path(__file__).parents[1] / "native"))
 from registry import Registry, layer, programs
@@ -36,9 +33,9 @@ class TestSnakemakeSuite(snakemake.common.tests.TestWorkflowsLocalStorageBase):
         return False
 
 
-def start(directory, rule):
+def start(directory, rule, *options):
     shutil.copy(Path(__file__).with_name("Snakefile"), directory)
-    return subprocess.Popen([*SNAKEMAKE, rule, *ON_MESH], cwd=directory)
+    return subprocess.Popen([*SNAKEMAKE, rule, *ON_MESH, *options], cwd=directory)
 
 
 def test_checkpoint_with_directory_output(tmp_path):
@@ -128,13 +125,23 @@ def test_interrupt_cancels_the_task(tmp_path):
     assert client.get(task)["state"] == "cancelled"
 
 
-def test_host_cannot_write_undeclared_files(tmp_path):
-    def output(*names):
-        entries = b"".join(struct.pack("<I", len(name)) + name + bytes(8) for name in names)
-        index = bytes(18) + struct.pack("<I", len(names)) + entries + bytes(16)
-        return Output(io.BytesIO(struct.pack("<I", len(index)) + index), {"code": 0}, "the job")
+def test_directory_output_brings_no_code_without_consent(tmp_path):
+    def files():
+        return sorted(path.name for path in (tmp_path / "plots").glob("[!.]*"))
 
-    store_result(tmp_path, ["result"], [], output(b"files/Snakefile", b"files/result", b"files/result2"))
-    with pytest.raises(ValueError):
-        store_result(tmp_path, ["result"], [], output(b"files/result/../../Snakefile"))
-    assert [path.name for path in tmp_path.iterdir()] == ["result"]
+    assert start(tmp_path, "album").wait() == 1 and not (tmp_path / "album.txt").exists()
+    assert start(tmp_path, "plots").wait() == 0
+    assert files() == ["a.png", "test_a.py.untrusted"] and not (tmp_path / "plots/.git").exists()
+    assert start(tmp_path, "album", "--forceall", "--mesh30k-keep-names").wait() == 0
+    assert files() == ["a.png", "test_a.py"]
+
+
+def test_egg_may_list_missing_files(tmp_path, monkeypatch):
+    egg = tmp_path / "connection_pool.egg-info"
+    egg.mkdir()
+    (egg / "PKG-INFO").write_text("Name: connection_pool\nVersion: 1\n")
+    (egg / "SOURCES.txt").write_text("README.rst\nconnection_pool.py\n")
+    (tmp_path / "connection_pool.py").touch()
+    monkeypatch.syspath_prepend(tmp_path)
+    _, files = software(None)
+    assert "packages/connection_pool.py" in files and all(path.is_file() for path in files.values())
