@@ -24,6 +24,9 @@ const RULES: Rules = Rules {
     is_durable: true,
 };
 
+/// Holds the files that runs have replaced. A plan cannot reach it, because it is hidden.
+const REPLACED_DIR: &str = ".replaced";
+
 /// Receives a file and its path.
 type Visitor<'a> = dyn FnMut(&str, File) -> Result<(), Failure> + 'a;
 
@@ -106,6 +109,32 @@ impl Folder {
     pub(crate) fn entry(&self, path: &str) -> Result<Option<Entry>, Failure> {
         check(path)?;
         if_exists(path, self.root.entry(path.as_ref()))
+    }
+
+    /// Copies a file to [`REPLACED_DIR`], unless this run has replaced it before.
+    pub(crate) fn keep(&self, path: &str, run: &str) -> Result<(), Failure> {
+        let Some(mut old) = self.read(path)? else {
+            return Ok(());
+        };
+        let rules = Rules {
+            allows_hidden: true,
+            ..RULES
+        };
+        let backup = format!("{REPLACED_DIR}/before-{run}/{path}");
+        let kept = ConfinedDir::open_canonical(&self.path, rules).and_then(|root| {
+            if root.file(backup.as_ref()).is_ok() {
+                return Ok(());
+            }
+            match root.create(&Path::new(REPLACED_DIR).join(".gitignore"), b"*\n") {
+                Ok(()) | Err(ConfinedError::Exists(_)) => {}
+                Err(error) => return Err(error),
+            }
+            root.replace(backup.as_ref(), |copy| {
+                copy.set_permissions(old.metadata()?.permissions())?;
+                io::copy(&mut old, copy).map(drop)
+            })
+        });
+        kept.map_err(|error| failure("write", &backup, error))
     }
 
     /// Writes a file atomically and durably, and creates its directories. A replaced file keeps its
@@ -279,6 +308,17 @@ mod tests {
         };
         walk(&directory, "a", &mut visit).unwrap();
         assert_eq!(found, [("b/c".to_owned(), 0o600, "new".to_owned())]);
+    }
+
+    #[test]
+    fn content_from_before_the_run_is_kept() {
+        let (_outside, folder) = scene();
+        for content in ["mine", "first round", "second round"] {
+            folder.keep("a/b", "5f").unwrap();
+            folder.replace("a/b", &mut content.as_bytes()).unwrap();
+        }
+        let kept = folder.path.join(".replaced/before-5f/a/b");
+        assert_eq!(fs::read_to_string(kept).unwrap(), "mine");
     }
 
     #[test]

@@ -292,7 +292,9 @@ impl Runs {
         let restored = is_restored.then(monotonic);
         let worker = Worker {
             context,
+            run: id,
             definition,
+            program: Arc::clone(&plan.program),
             driver,
             stop: CancellationToken::new(),
             restored,

@@ -6,6 +6,7 @@ use std::time::Duration;
 use mesh30k_backoff::Backoff;
 use mesh30k_ledger::types::{Hash, TimeMs, Uftns};
 use mesh30k_plans_core::interpreter::Call;
+use mesh30k_plans_core::program::Program;
 use mesh30k_plans_core::record::{Demand, Intent};
 use mesh30k_runtime::clock::monotonic;
 use mesh30k_types::failure::{Failure, FailureCode};
@@ -29,7 +30,10 @@ const RETRY_BACKOFF: Backoff = Backoff::from_millis(100, 5_000);
 #[derive(Clone)]
 pub(super) struct Worker {
     pub(super) context: Arc<Context>,
+    /// The run's id.
+    pub(super) run: Hash,
     pub(super) definition: Arc<Definition>,
+    pub(super) program: Arc<Program>,
     pub(super) driver: mpsc::Sender<Message>,
     /// Cancelled when the run ends early.
     pub(super) stop: CancellationToken,

@@ -7,15 +7,18 @@ use std::sync::Arc;
 
 use mesh30k_blobs::Lease;
 use mesh30k_ledger::types::{Hash, Uftns};
+use mesh30k_plans_core::flow::word;
 use mesh30k_plans_core::interpreter::Call;
 use mesh30k_plans_core::record::{Demand, FileChange, Intent};
 use mesh30k_plans_core::value::Value;
 use mesh30k_types::failure::Failure;
+use mesh30k_types::output::PathSample;
+use mesh30k_types::result_names::safe_path;
 
 use super::message::{Bill, Report, Verdict};
 use super::worker::Worker;
 use crate::actions::Output;
-use crate::folder::Folder;
+use crate::folder::{self, Folder};
 use crate::services::blocking;
 
 /// A write that has not been applied yet.
@@ -99,7 +102,8 @@ impl Worker {
         inspect().unwrap_or_else(|failure| Verdict::Unknown(failure.to_string()))
     }
 
-    fn plan_write(&self, Call { arguments, .. }: &Call) -> Result<Write, Failure> {
+    fn plan_write(&self, call: &Call) -> Result<Write, Failure> {
+        let arguments = &call.arguments;
         let services = &self.context.services;
         let path = arguments
             .get("path")
@@ -126,6 +130,10 @@ impl Worker {
                 }
                 value => (vec![path.clone()], vec![self.context.content(value)?]),
             };
+        if arguments.get("keep_names") != Some(&Value::Bool(true)) {
+            check_names(&paths, self.constant_path(call))?;
+        }
+
         let folder = Folder::open(services, &self.definition.folder)?;
         let mut write = Write {
             folder,
@@ -151,6 +159,15 @@ impl Worker {
         Ok(write)
     }
 
+    /// Returns the path of a call, if its approver has seen all of it.
+    fn constant_path(&self, call: &Call) -> Option<&str> {
+        let steps = self.program.all_steps();
+        word(
+            steps.into_iter().find(|step| step.path == call.step)?,
+            "path",
+        )
+    }
+
     fn apply(&self, write: &Write) -> Result<(), Failure> {
         for (file, content) in write
             .files
@@ -160,6 +177,9 @@ impl Worker {
         {
             if self.stop.is_cancelled() {
                 return Err(Failure::incomplete("the run has ended"));
+            }
+            if file.before.is_some() && !write.is_append {
+                write.folder.keep(&file.path, &self.run.short())?;
             }
             write
                 .folder
@@ -184,6 +204,26 @@ impl Write {
     }
 }
 
+/// Fails unless each path is data, or is the `constant` one in the plan's text. A host or a model
+/// may have chosen the others. A plan has nobody to warn, so it renames nothing.
+fn check_names(paths: &[String], constant: Option<&str>) -> Result<(), Failure> {
+    let mut refused = PathSample::default();
+    for path in paths {
+        folder::check(path)?;
+        if Some(path.as_str()) != constant && safe_path(path, "") != *path {
+            refused.add(path);
+        }
+    }
+
+    if refused.count() > 0 {
+        return Err(Failure::invalid(format!(
+            "did not write files that your tools might run, because the plan does not spell their \
+             names: {refused}; if you trust their source, add keep_names=true"
+        )));
+    }
+    Ok(())
+}
+
 fn written(path: &str) -> Verdict {
     Verdict::Finished(Ok(Output {
         value: Value::Text(Arc::from(path)),
@@ -198,4 +238,22 @@ fn hash(content: impl Read) -> Result<Hash, Failure> {
             .finalize()
             .as_bytes(),
     ))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_constant_path_may_name_code() {
+        for (path, constant, is_allowed) in [
+            ("out/a.csv", None, true),
+            ("conftest.py", Some("conftest.py"), true),
+            ("out/conftest.py", Some("out"), false),
+            ("out/test_a.txt", None, false),
+        ] {
+            let checked = check_names(&[path.to_owned()], constant);
+            assert_eq!(checked.is_ok(), is_allowed, "{path}");
+        }
+    }
 }
