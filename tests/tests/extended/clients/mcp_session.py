@@ -80,14 +80,14 @@ async def programs_run_on_files(mesh):
     Path("flights.csv").write_text("origin,delay\nJFK,5\nSFO,1\nJFK,7\n")
     sums = await mesh.done("run", program="colstats.wasm", args='["origin", "delay"]', stdin_path="flights.csv", out="")
     assert sums["stdout"].startswith("JFK,2,12") and sums["exit_code"] == 0, sums
-    copy = await mesh.done("run", program="toolbox.wasm", paths="photos", args=["cp", "/in/photos/a.bin", "/out/b"], out="new")
-    assert Path("new/b").read_bytes() == BINARY and copy["files"] == [{"name": "b", "bytes": len(BINARY)}], copy
+    copy = await mesh.done("run", program="toolbox.wasm", paths="photos", args=["cp", "/in/photos/a.bin", "/out/b.bin"], out="new")
+    assert Path("new/b.bin").read_bytes() == BINARY and copy["files"] == [{"name": "b.bin", "bytes": len(BINARY)}], copy
 
-    other = {"program": "builtin:toolbox", "files": {"name": "a", "text": "other"}, "args": ["cp", "/in/a", "/out/b"]}
+    other = {"program": "builtin:toolbox", "files": {"name": "a", "text": "other"}, "args": ["cp", "/in/a", "/out/b.bin"]}
     await mesh.refused("never overwritten", "run", **other, out="new", request_id="other")
-    assert Path("new/b").read_bytes() == BINARY
+    assert Path("new/b.bin").read_bytes() == BINARY
     await mesh.done("save", id=(await mesh.done("run", **other, request_id="other"))["id"], out="newer")
-    assert Path("newer/b").read_text() == "other"
+    assert Path("newer/b.bin").read_text() == "other"
     failed = await mesh.done("run", program="builtin:toolbox", args=["cat", "/in/none"])
     assert failed["exit_code"] == 1 and "No such file" in failed["stderr"], failed
 
@@ -112,7 +112,8 @@ async def commands_need_a_token_with_jobs(mesh):
     arguments = {"args": ["-c", script, "sh", str(Path("secret").resolve())], "env": "GIVEN=yes", "paths": "flights.csv"}
     job = await mesh.done("run", program="sh", **arguments, out="job")
     assert (job["exit_code"], job["stdout"]) == (3, "yes,\n") and "secret" in job["stderr"], job
-    assert Path("job/copy").read_text() == Path("flights.csv").read_text()
+    assert "copy.untrusted" in job["note"] and not Path("job/copy").exists(), job
+    assert Path("job/copy.untrusted").read_text() == Path("flights.csv").read_text()
 
 
 async def name_of_an_agent_calls_it(mesh):

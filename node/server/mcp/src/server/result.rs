@@ -4,6 +4,8 @@ use mesh30k_api::calls::{CallResult, CallRow, CallState, Content, ProgramOutput}
 use mesh30k_api::routes;
 use mesh30k_ledger::types::Hash;
 use mesh30k_runtime::supervise::spawn_blocking;
+use mesh30k_types::output::PathSample;
+use mesh30k_types::result_names::{UNTRUSTED, safe_path};
 use serde_json::{Value, json};
 
 use super::directories::Directories;
@@ -87,7 +89,7 @@ impl Output {
         for (name, bytes) in self
             .files
             .iter()
-            .map(|(name, bytes)| (name.clone(), bytes))
+            .map(|(name, bytes)| (safe_path(name, ""), bytes))
             .chain(streams)
         {
             // Another machine chose the name, so it is checked like a client's path.
@@ -139,6 +141,19 @@ impl Output {
             None => json!({ "name": name, "bytes": bytes.len() }),
         };
         shown["files"] = self.files.iter().take(FILES_SHOWN).map(file).collect();
+        let mut renamed = PathSample::default();
+        for (name, _) in &self.files {
+            let safe = safe_path(name, "");
+            if saved.is_some() && safe != *name {
+                renamed.add(&safe);
+            }
+        }
+        if renamed.count() > 0 {
+            notes.push(format!(
+                "Another machine chose the names, so files that are not data got the suffix \
+                 {UNTRUSTED}: {renamed}."
+            ));
+        }
         if self.files.len() > FILES_SHOWN {
             notes.push(format!(
                 "Only {FILES_SHOWN} of {} files are listed.",
