@@ -39,8 +39,8 @@ pub use mesh30k_tasks_core::group::{GroupStatus, PartStart};
 pub use mesh30k_tasks_core::minimum::Minimum;
 pub use mesh30k_tasks_core::secrets::Secrets;
 pub use mesh30k_tasks_core::spec::{
-    AgentQuery, MAX_COST_DEFAULT, NativeProgram, NewLimits, PARTS_MAX, PartSpec, Prefer, Program,
-    TaskOptions, TaskSpec, Verify, WasmProgram, check_name,
+    AgentQuery, MAX_COST_DEFAULT, NativeProgram, NewLimits, PARTS_MAX, PartSpec, Pool, Prefer,
+    Program, TaskOptions, TaskSpec, Verify, WasmProgram, check_name,
 };
 pub use mesh30k_tasks_core::status::{
     Bill, ModelCallStatus, PartResult, PartRun, PartStatus, PartTime, Stage, TaskProgress,

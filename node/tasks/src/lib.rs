@@ -71,7 +71,7 @@ pub mod engine {
     pub use crate::host::Host;
     pub use crate::kill_switch::KillSwitch;
     pub use crate::payer::{Owner, drive};
-    pub use crate::requester::{AGENT_RATE_FACTOR, Context, FreeAnswer, FreeWork};
+    pub use crate::requester::{AGENT_RATE_FACTOR, Context, FreeAnswer, FreeWork, Narrowed};
     pub use crate::running::Running;
 }
 

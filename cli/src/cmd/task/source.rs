@@ -9,7 +9,7 @@ use std::time::Duration;
 use anyhow::{Context as _, Result, anyhow, bail};
 use mesh30k_api::mesh::FindParams;
 use mesh30k_api::routes;
-use mesh30k_api::tasks::{AgentQuery, NativeProgram, Program, TaskSpec};
+use mesh30k_api::tasks::{AgentQuery, NativeProgram, Pool, Program, TaskSpec};
 use mesh30k_client::ApiClient;
 use mesh30k_client::operations::FOUND_MAX;
 use mesh30k_client::tasks::{agent_task, task, wasm_task};
@@ -139,6 +139,10 @@ impl Source {
         query
             .check()
             .map_err(|error| UsageError(error.to_string()))?;
+        if owner == Some("*") {
+            query.pool = Some(Pool::Any);
+            return Ok(Self::Agent(query));
+        }
         query.owner = owner.map(|owner| session.account(owner)).transpose()?;
         if let Some(name) = query.name
             && let Some(program) = Published::find(&session.home_client()?, name, query.owner)?

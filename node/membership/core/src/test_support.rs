@@ -42,6 +42,7 @@ pub fn report(agent: u64, z_us: u64) -> AgentReport {
         energy: EnergySource::Grid,
         price_uftns: 100,
         name: None,
+        callers: None,
     }
 }
 

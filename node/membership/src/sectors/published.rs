@@ -101,6 +101,7 @@ mod tests {
             energy: EnergySource::Grid,
             price_uftns: sequence,
             name: None,
+            callers: None,
         };
         let sent = Hlc {
             wall: NOW,

@@ -240,6 +240,7 @@ fn agent(address: &str) -> Result<Program, Failure> {
         skill: None,
         name: Some(name),
         owner,
+        pool: None,
     }))
 }
 

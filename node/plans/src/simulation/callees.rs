@@ -81,6 +81,7 @@ async fn agent(
                 skill: None,
                 name: Some(name),
                 owner,
+                pool: None,
             };
             services.tasks.agent_price(query).await?
         }

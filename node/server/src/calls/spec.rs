@@ -61,7 +61,12 @@ impl Work {
                 let name = agent.map(|agent| agent.name);
                 let owner = agent.and_then(|agent| agent.owner);
                 (
-                    Program::Agent(AgentQuery { skill, name, owner }),
+                    Program::Agent(AgentQuery {
+                        skill,
+                        name,
+                        owner,
+                        pool: None,
+                    }),
                     vec![input.into_bytes()],
                 )
             }

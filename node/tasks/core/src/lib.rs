@@ -66,6 +66,7 @@ pub mod json;
 pub mod keywords;
 pub mod minimum;
 pub mod models;
+pub mod names;
 pub mod order;
 pub mod payer;
 pub mod person;

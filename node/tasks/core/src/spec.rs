@@ -116,8 +116,8 @@ pub struct NativeProgram {
     pub is_idempotent: bool,
 }
 
-/// Selects attached agents. A name without an owner is pinned to an owner when this node first uses
-/// it.
+/// Selects attached agents. On a public network, a name without an owner is pinned to an owner when
+/// this node first uses it.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct AgentQuery {
@@ -125,6 +125,21 @@ pub struct AgentQuery {
     pub name: Option<AgentName>,
     /// The account of the agent's node: the second half of `name@account`.
     pub owner: Option<AccountId>,
+    /// The members of a private mesh that serve a query without an owner. By default, a name with
+    /// an allowlist stands for its owner, and temporary members serve only what no permanent member
+    /// offers.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub pool: Option<Pool>,
+}
+
+/// The members whose agents share a task.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "snake_case")]
+pub enum Pool {
+    /// All but the temporary members.
+    Permanent,
+    /// All members, as in `name@*`.
+    Any,
 }
 
 /// The input of one part.

@@ -51,6 +51,8 @@ struct Shared {
     /// restart.
     next_lease: AtomicU64,
     changes: watch::Sender<()>,
+    /// Announces each change of the registrations.
+    registered: watch::Sender<()>,
     /// Knows the freezes, which also stop checking agents. The reference is weak because this value
     /// must not keep the mesh alive.
     kill_switch: OnceLock<Weak<KillSwitch>>,
@@ -89,6 +91,7 @@ impl Attached {
             checkpoints,
             next_lease,
             changes: contexts.changes(),
+            registered: watch::Sender::new(()),
             contexts,
             kill_switch: OnceLock::new(),
         }))
@@ -102,6 +105,10 @@ impl Attached {
 
     pub(super) fn kill_switch(&self) -> Option<Arc<KillSwitch>> {
         self.0.kill_switch.get()?.upgrade()
+    }
+
+    pub(crate) fn registered(&self) -> &watch::Sender<()> {
+        &self.0.registered
     }
 
     pub(crate) fn changes(&self) -> &watch::Sender<()> {

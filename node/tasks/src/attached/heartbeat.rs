@@ -3,9 +3,10 @@
 
 use mesh30k_ledger::types::Capabilities;
 use mesh30k_membership_core::agent_state::AgentState;
-use mesh30k_membership_core::heartbeat::{AgentReport, MAX_DELAY_US};
+use mesh30k_membership_core::heartbeat::{AgentReport, MAX_DELAY_US, NodeFilter};
 use mesh30k_runtime::clock::monotonic_us;
 use mesh30k_runtime::roster::Roster;
+use mesh30k_tasks_core::attached::AllowList;
 
 use super::attachment::Attachment;
 use super::handle::Attached;
@@ -31,6 +32,7 @@ impl Attached {
         {
             let has_state = self.with(report.agent, |it| {
                 it.describe(now_us, report);
+                report.callers = callers(roster, &it.registration.declared.allow);
                 it.registration.declared.takes_calls()
             });
             if has_state.is_none_or(|has_state| {
@@ -40,6 +42,16 @@ impl Attached {
             }
         }
     }
+}
+
+/// Returns the members of a private mesh that an allowlist names, unless it allows anyone.
+fn callers(roster: &Roster, allow: &AllowList) -> Option<NodeFilter> {
+    if allow.allows_anyone() || !roster.kind.is_membership_closed() {
+        return None;
+    }
+    let records = roster.nodes.values().map(|node| &node.record);
+    let allowed = records.filter(|record| allow.allows_delegates_of(&record.account));
+    Some(allowed.map(|record| record.id).collect())
 }
 
 impl Attachment {

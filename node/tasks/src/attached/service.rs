@@ -611,6 +611,7 @@ impl AttachService {
     pub(super) fn commit(&self, registrations: &[AttachedRegistration]) -> Result<(), FileError> {
         private_file::save(&self.path, &registrations)?;
         self.attached.set_registrations(registrations);
+        self.attached.registered().send_replace(());
         self.is_reconciled.send_replace(false);
         Ok(())
     }

@@ -120,7 +120,7 @@ async fn agents_matching(context: &Context, query: AgentQuery) -> Result<Places,
         capabilities: skill.capabilities(),
         class: required_class(skill),
         name: query.name,
-        hosts: context.hosts_of(query.owner)?,
+        hosts: context.hosts_of(query)?,
         excluded: BTreeSet::from([me]),
         price_weight_ppm: 0,
     };

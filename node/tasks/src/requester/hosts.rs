@@ -1,6 +1,6 @@
 //! Chooses the hosts to survey, and asks them for quotes.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -8,7 +8,7 @@ use futures::future::join_all;
 use mesh30k_api::tasks::{QuoteRow, QuotesAnswer};
 use mesh30k_ledger::query;
 use mesh30k_ledger::state::StateError;
-use mesh30k_ledger::types::{AccountId, Capabilities, NodeId, PolicyTarget, Scope};
+use mesh30k_ledger::types::{Capabilities, NodeId, PolicyTarget, Scope};
 use mesh30k_membership_core::registry::{Breadth, Record, RegistryView, Search};
 use mesh30k_tasks_core::placement::{MeshView, Order, PlacementError, PlacementRequest, rank};
 use mesh30k_tasks_core::schedule::net_mg_per_kwh;
@@ -82,21 +82,6 @@ impl Context {
             Ok(Some(member)) => member.name.to_string(),
             Ok(None) | Err(_) => format!("node {host}"),
         }
-    }
-
-    /// Returns the nodes of `owner`, or `None` if any owner is allowed. An account has at most one
-    /// node.
-    pub fn hosts_of(
-        &self,
-        owner: Option<AccountId>,
-    ) -> Result<Option<BTreeSet<NodeId>>, StateError> {
-        let Some(owner) = owner else { return Ok(None) };
-        let node = self
-            .services
-            .ledger
-            .reader()
-            .read(|state| query::node_of_account(state, &owner))?;
-        Ok(Some(node.into_iter().collect()))
     }
 
     fn shortlist_of(

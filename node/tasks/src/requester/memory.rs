@@ -7,6 +7,7 @@ use std::path::{Path, PathBuf};
 use hashlink::LruCache;
 use mesh30k_ledger::types::{AccountId, Hash, NodeId, TimeMs, Uftns};
 use mesh30k_runtime::private_file::{self, FileError};
+use mesh30k_tasks_core::names::Reach;
 use mesh30k_tasks_core::spec::Verify;
 use mesh30k_tasks_core::status::PartResult;
 use mesh30k_tasks_core::trust::Trust;
@@ -37,6 +38,9 @@ pub(super) struct Memory {
 struct Known {
     hosts: BTreeMap<NodeId, Trust>,
     pins: BTreeMap<AgentName, AccountId>,
+    /// The short names that do not stand for everyone.
+    #[serde(default)]
+    reaches: BTreeMap<AgentName, Reach>,
 }
 
 struct Cached {
@@ -110,6 +114,21 @@ impl Memory {
             known.pins.insert(name, owner);
         }
         is_new
+    }
+
+    pub(super) fn reach(&self, name: AgentName) -> Reach {
+        let known = self.known.lock();
+        known.reaches.get(&name).copied().unwrap_or_default()
+    }
+
+    /// Records which members a short name stands for. Returns whether to call [`Self::save`].
+    pub(super) fn set_reach(&self, name: AgentName, reach: Reach) -> bool {
+        let reaches = &mut self.known.lock().reaches;
+        if reach == Reach::Everyone {
+            return reaches.remove(&name).is_some();
+        }
+        let has_room = reaches.len() < PINS_MAX || reaches.contains_key(&name);
+        has_room && reaches.insert(name, reach) != Some(reach)
     }
 
     /// Writes trust and pins to disk. This function blocks.

@@ -21,7 +21,9 @@ use mesh30k_sandbox::check_module_header;
 use mesh30k_tasks_core::caller::Caller;
 use mesh30k_tasks_core::placement::PlacementError;
 use mesh30k_tasks_core::record::Submission;
-use mesh30k_tasks_core::spec::{AgentQuery, MAX_COST_DEFAULT, Prefer, Program, TaskSpec, Verify};
+use mesh30k_tasks_core::spec::{
+    AgentQuery, MAX_COST_DEFAULT, Pool, Prefer, Program, TaskSpec, Verify,
+};
 use mesh30k_tasks_core::sybil::median_price;
 use mesh30k_types::blob::BlobRef;
 use mesh30k_types::native::Environment;
@@ -29,6 +31,7 @@ use mesh30k_types::native::Environment;
 use super::context::Context;
 use super::error::TaskError;
 use super::expansion::expand;
+use super::names::{Narrowed, full_names};
 use crate::services::{blocking, now};
 use crate::wire::OfferFor;
 
@@ -122,10 +125,15 @@ pub(super) async fn prepare(
                 is_batch,
                 accepts_absent,
             };
-            let (mut agents, median) = find_agents(context, *query, search).await?;
+            // A caller who names the hosts has chosen the pool.
+            let query = AgentQuery {
+                pool: query.pool.or((!hosts.is_empty()).then_some(Pool::Any)),
+                ..*query
+            };
+            let (mut agents, median) = find_agents(context, query, search).await?;
             if options.all && services.kind().is_membership_closed() {
                 // This node's own agent must not hide those of the other members.
-                agents.owner = query.owner;
+                agents.owner = context.narrow(query).await?.query.owner;
             }
             // A token or a login must not choose what a short name means for the node's owner.
             let may_pin = !services.kind().is_membership_closed()
@@ -392,10 +400,11 @@ fn lease_inputs_now(
 ///
 /// A name that is used for the first time is pinned to its owner (trust on first use), so that
 /// another account cannot take over its tasks by attaching an agent with the same name. In a
-/// private mesh, all agents with that name form a pool instead. An agent on this node wins in both
-/// cases, except in a private mesh if `hosts` leaves this node out or the task is pooled.
+/// private mesh, the agents that [`Context::narrow`] selects form a pool instead. An agent on this
+/// node wins in both cases, except in a private mesh if `hosts` leaves this node out or the task is
+/// pooled.
 pub(super) async fn find_agents(
-    context: &Context,
+    context: &Arc<Context>,
     mut query: AgentQuery,
     search: AgentSearch<'_>,
 ) -> Result<(AgentQuery, Uftns), TaskError> {
@@ -421,15 +430,18 @@ pub(super) async fn find_agents(
         query.owner.get_or_insert(own);
     }
     let started = monotonic();
-    let mut sellers = find_sellers(context, &query, search).await?;
-    while sellers.is_empty() && monotonic().since_ms(started) < wait_ms {
+    let (Narrowed { mut query, advice }, mut sellers) = loop {
+        let narrowed = Box::pin(context.narrow(query)).await?;
+        let sellers = find_sellers(context, &narrowed.query, search).await?;
+        if !sellers.is_empty() || monotonic().since_ms(started) >= wait_ms {
+            break (narrowed, sellers);
+        }
         tokio::time::sleep(AGENT_POLL).await;
-        sellers = find_sellers(context, &query, search).await?;
-    }
+    };
     if sellers.is_empty() && is_pooled && (is_remote || !hosts.is_empty()) {
         return Err(TaskError::NotFound(format!(
             "no agent {query} is attached to a node that the task may use; see `mesh30k mesh find \
-             --capability attached`"
+             --capability attached`{advice}"
         )));
     }
     let mut owners: BTreeSet<_> = sellers.iter().map(|seller| seller.owner).collect();
@@ -445,15 +457,10 @@ pub(super) async fn find_agents(
         .filter(|_| !shares_names || owners.contains(&own))
     {
         if owners.len() > 1 && !owners.contains(&own) {
-            let names: Vec<_> = owners
-                .iter()
-                .take(8)
-                .map(|owner| format!("{name}@{owner}"))
-                .collect();
             return Err(TaskError::Conflict(format!(
                 "{} accounts have an agent named {name}; choose one of {}",
                 owners.len(),
-                names.join(", ")
+                full_names(name, &owners)
             )));
         }
         query.owner = owners.get(&own).or(owners.first()).copied().or(query.owner);
@@ -461,7 +468,7 @@ pub(super) async fn find_agents(
     }
     sellers.sort_by_key(|seller| seller.price);
     let Some(cheapest) = sellers.first() else {
-        return Err(why_absent(context, &query).await?);
+        return Err(why_absent(context, &query, &advice).await?);
     };
     let median = context
         .services
@@ -586,7 +593,7 @@ fn is_seller(context: &Context, registry: &RegistryView, record: &Record) -> boo
 }
 
 /// Returns the agents that match a query, whatever their state, and the registry that holds them.
-async fn find_records(
+pub(super) async fn find_records(
     context: &Context,
     query: &AgentQuery,
 ) -> Result<(Arc<RegistryView>, Vec<Arc<Record>>), StateError> {
@@ -603,7 +610,7 @@ async fn find_records(
     let search = Search {
         query: any_state,
         name: query.name,
-        hosts: context.hosts_of(query.owner)?,
+        hosts: context.hosts_of(*query)?,
     };
     let matching = |registry: &RegistryView| {
         let mut records = search.matches(registry, mesh.now());
@@ -632,7 +639,11 @@ async fn find_records(
 }
 
 /// Explains why no agent that matches a query is available.
-async fn why_absent(context: &Context, query: &AgentQuery) -> Result<TaskError, StateError> {
+async fn why_absent(
+    context: &Context,
+    query: &AgentQuery,
+    advice: &str,
+) -> Result<TaskError, StateError> {
     let mesh = &context.services.mesh;
     let (registry, records) = find_records(context, query).await?;
     if let (Some(_), Some(needed), true) = (query.name, query.skill, records.is_empty()) {
@@ -663,7 +674,7 @@ async fn why_absent(context: &Context, query: &AgentQuery) -> Result<TaskError, 
         let search = Search {
             query: subscribers,
             name: Some(name),
-            hosts: context.hosts_of(query.owner)?,
+            hosts: context.hosts_of(*query)?,
         };
         if search
             .matches(&registry, mesh.now())
@@ -680,9 +691,10 @@ async fn why_absent(context: &Context, query: &AgentQuery) -> Result<TaskError, 
     };
     Ok(TaskError::NotFound(
         match PlacementError::inactive(&registry, &records, mesh.now()) {
-            Some(reason) => format!("{query} is not available: {reason}"),
+            Some(reason) => format!("{query} is not available: {reason}{advice}"),
             None => format!(
-                "no {what} {query} is attached now; see `mesh30k mesh find --capability attached`"
+                "no {what} {query} is attached now; see `mesh30k mesh find --capability \
+                 attached`{advice}"
             ),
         },
     ))

@@ -214,7 +214,7 @@ impl Surveyor<'_> {
         let me = services.me();
         let mut hosts = self
             .context
-            .hosts_of(self.submission.agents.and_then(|agents| agents.owner))?;
+            .hosts_of(self.submission.agents.unwrap_or_default())?;
         if !options.hosts.is_empty() {
             let is_owned = |host: &NodeId| hosts.as_ref().is_none_or(|owned| owned.contains(host));
             hosts = Some(options.hosts.iter().copied().filter(is_owned).collect());

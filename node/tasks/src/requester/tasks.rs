@@ -13,6 +13,7 @@ use mesh30k_ledger::query;
 use mesh30k_ledger::rejection::HOW_TO_GET_FUNDS;
 use mesh30k_ledger::types::{Hash, Skill, Uftns};
 use mesh30k_runtime::private_file::FileError;
+use mesh30k_runtime::supervise::spawn;
 use mesh30k_store::StoreError;
 use mesh30k_tasks_core::caller::Payer;
 use mesh30k_tasks_core::record::Submission;
@@ -110,6 +111,12 @@ impl Tasks {
             free_work,
             uploads,
         });
+        let registered = context.services.attached.registered().subscribe();
+        spawn(
+            "own-names",
+            super::names::remember_own(Arc::downgrade(&context), registered),
+        );
+
         let mut tasks = BTreeMap::new();
         let mut damaged = BTreeMap::new();
         let mut idle = Vec::new();

@@ -196,6 +196,7 @@ impl Population {
             },
             price_uftns: numbers.below(1_000),
             name: None,
+            callers: None,
         }
     }
 }

@@ -78,6 +78,30 @@ fn assert_permanent_members_are_the_validators(members: &[MemberRow]) {
 }
 
 #[test]
+fn name_is_not_taken_while_its_agent_is_detached() {
+    let ana = started("ana", "init", "lab");
+    let cluster = Cluster::invited_by(&ana);
+    let _nodes = cluster.lend(["guest"]);
+    let attach = "mesh30k agent attach --save --no-trial";
+
+    // The restricted name is never called while it is attached.
+    ok(&ana, &format!("{attach} diary --allow owner -- echo own"));
+    ok(&ana, &format!("{attach} payroll -- echo own"));
+    assert_eq!(ok(&ana, "mesh30k run payroll --text x"), "own");
+
+    let _agents = ["diary", "payroll"].map(|name| {
+        let script = format!("exec mesh30k agent attach {name} --no-trial -- echo guest");
+        start(&cluster.0, name, &script)
+    });
+    for (name, reason) in [("diary", "allowlist"), ("payroll", "temporary members")] {
+        ok(&ana, &format!("mesh30k agent detach {name}"));
+        ana.prints(&format!("run {name}@* --text x"), "guest");
+        let call = format!("mesh30k run {name} --text x");
+        exits(&ana, MESH_FAILED, &call, &[reason, "@*"]);
+    }
+}
+
+#[test]
 fn temporary_members_work_and_leave_nothing_behind() {
     let ana = started("ana", "init", "lab --set tasks.enabled=false");
     exits(

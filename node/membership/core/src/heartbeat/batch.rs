@@ -51,6 +51,35 @@ pub struct AgentReport {
     pub price_uftns: u64,
     /// The name of an attached agent, chosen by its owner.
     pub name: Option<AgentName>,
+    /// The members that an attached agent allows, if it is in a private mesh and has an allowlist.
+    pub callers: Option<NodeFilter>,
+}
+
+/// A Bloom filter of nodes, with one bit for each id modulo 64.
+#[derive(
+    Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, BorshSerialize, BorshDeserialize,
+)]
+pub struct NodeFilter(u64);
+
+impl NodeFilter {
+    /// Returns `false` only if the node is not in the set.
+    pub fn may_contain(self, node: NodeId) -> bool {
+        self.0 & Self::bit(node) != 0
+    }
+
+    fn bit(node: NodeId) -> u64 {
+        1 << (node.0 % 64)
+    }
+}
+
+impl FromIterator<NodeId> for NodeFilter {
+    fn from_iter<I: IntoIterator<Item = NodeId>>(nodes: I) -> Self {
+        Self(
+            nodes
+                .into_iter()
+                .fold(0, |bits, node| bits | Self::bit(node)),
+        )
+    }
 }
 
 impl AgentReport {
@@ -67,6 +96,7 @@ impl AgentReport {
             energy: EnergySource::Grid,
             price_uftns: 0,
             name: None,
+            callers: None,
         }
     }
 }

@@ -31,7 +31,7 @@ pub use aggregator::{
 };
 pub use batch::{
     AgentReport, BatchError, BatchKind, HostBatch, MAX_BATCH_BYTES, MAX_DELAY_US, MAX_REPORTS,
-    SignedHostBatch, VerifiedBatch,
+    NodeFilter, SignedHostBatch, VerifiedBatch,
 };
 pub use coalescer::{Coalescer, ENTRY_GAP_US, MAX_ENTRY_BATCHES, MAX_ENTRY_BYTES};
 pub use copy_timer::CopyTimer;

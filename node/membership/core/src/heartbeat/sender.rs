@@ -263,6 +263,7 @@ fn has_new_facts(old: &AgentReport, new: &AgentReport) -> bool {
         || old.energy != new.energy
         || old.price_uftns != new.price_uftns
         || old.name != new.name
+        || old.callers != new.callers
 }
 
 /// Returns whether a delta must carry the new report. Drift is not compared, because it only

@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 
 use super::Capabilities;
 use crate::agent_state::{AgentState, EnergySource};
-use crate::heartbeat::AgentReport;
+use crate::heartbeat::{AgentReport, NodeFilter};
 use crate::impedance::{DEGRADED_ABOVE_SCORE, Impedance, score};
 use crate::reliability::RELIABILITY_PRIOR_PPM;
 
@@ -62,6 +62,8 @@ pub struct Record {
     pub price_uftns: u64,
     /// The name of an attached agent, chosen by its owner.
     pub name: Option<AgentName>,
+    /// The members that an attached agent allows, if it is in a private mesh and has an allowlist.
+    pub callers: Option<NodeFilter>,
     /// Sequence number of the last batch that reported this agent. It increases with every change.
     pub version: u64,
 }
@@ -108,6 +110,7 @@ impl Record {
             energy: report.energy,
             price_uftns: report.price_uftns,
             name: report.name,
+            callers: report.callers,
             version,
         }
     }

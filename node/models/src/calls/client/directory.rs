@@ -6,18 +6,18 @@ use std::time::Duration;
 
 use futures::future::join_all;
 use mesh30k_api::models::ModelRow;
-use mesh30k_ledger::types::{AccountId, AgentId, NodeId, Skill, TimeMs, Uftns};
+use mesh30k_ledger::types::{AgentId, NodeId, Skill, TimeMs, Uftns};
 use mesh30k_membership_core::agent_state::AgentState;
 use mesh30k_membership_core::registry::{Breadth, Query, RegistryView, Search, draw};
 use mesh30k_runtime::clock::monotonic;
 use mesh30k_runtime::supervise::spawn;
-use mesh30k_tasks::engine::{AGENT_RATE_FACTOR, Context};
+use mesh30k_tasks::engine::{AGENT_RATE_FACTOR, Context, Narrowed};
 use mesh30k_tasks_core::models::{
     Fit, ModelAddress, Outages, Owners, Rating, RequestNeeds, agent_name_of,
 };
 use mesh30k_tasks_core::placement::{PlacementError, PlacementRequest};
 use mesh30k_tasks_core::schedule::net_mg_per_kwh;
-use mesh30k_tasks_core::spec::{AgentQuery, Prefer};
+use mesh30k_tasks_core::spec::{AgentQuery, Pool, Prefer};
 use mesh30k_tasks_core::sybil::median_price;
 use mesh30k_types::agent_name::AgentName;
 use mesh30k_types::failure::{Failure, FailureCode};
@@ -154,13 +154,13 @@ impl Directory {
             .kill_switch
             .check_module(Skill::Infer.module())?;
         // On a public network, a short name never sends to another owner what this node can answer.
-        if own.is_some()
-            && address.owners == Owners::Default
-            && !services.kind().is_membership_closed()
-        {
+        let is_short = address.owners == Owners::Default;
+        let is_own_name = is_short && self.context.is_own_name(address.name);
+        if own.is_some() && (is_own_name || is_short && !services.kind().is_membership_closed()) {
             return Ok(own.into_iter().collect());
         }
-        let remote = match self.cached(address).filter(|_| is_cached) {
+        // The cache may be older than this node's allowlist.
+        let remote = match self.cached(address).filter(|_| is_cached && !is_own_name) {
             Some(servers) => Ok(servers),
             None => self.refresh(address).await,
         };
@@ -456,23 +456,28 @@ impl Directory {
     ) -> Result<Vec<Server>, Failure> {
         let context = &self.context;
         let services = &self.context.services;
-        let owner: Option<AccountId> = match owners {
-            Owners::Only(owner) => Some(owner),
-            Owners::Default if !services.kind().is_membership_closed() => {
-                context
-                    .pinned_owner(AgentQuery {
-                        skill: Some(Skill::Infer),
-                        name: Some(name),
-                        owner: None,
-                    })
-                    .await?
-            }
-            Owners::Default | Owners::Any => None,
+        let mut query = AgentQuery {
+            skill: Some(Skill::Infer),
+            name: Some(name),
+            ..AgentQuery::default()
         };
+        match owners {
+            Owners::Only(owner) => query.owner = Some(owner),
+            Owners::Any => query.pool = Some(Pool::Any),
+            Owners::Default => {}
+        }
+        let Narrowed { mut query, advice } = context.narrow(query).await?;
+        if owners == Owners::Default
+            && query.owner.is_none()
+            && !services.kind().is_membership_closed()
+        {
+            query.owner = context.pinned_owner(query).await?;
+        }
+
         let request = PlacementRequest {
             capabilities: Skill::Infer.capabilities(),
             name: Some(name),
-            hosts: context.hosts_of(owner)?,
+            hosts: context.hosts_of(query)?,
             excluded: [services.me()].into(),
             ..PlacementRequest::default()
         };
@@ -480,13 +485,13 @@ impl Directory {
             .shortlist(&request, Prefer::Fast, &mut Breadth::Narrow)
             .await?;
         let agents = agents.map_err(|error| match error {
-            PlacementError::NoAgent => {
-                Failure::not_found(format!("no agent serves {name}; see `mesh30k model list`"))
-            }
+            PlacementError::NoAgent => Failure::not_found(format!(
+                "no agent serves {name}; see `mesh30k model list`{advice}"
+            )),
             PlacementError::Inactive {
                 state: AgentState::Offline,
                 ..
-            } => Failure::absent(format!("{name} is not available: {error}")),
+            } => Failure::absent(format!("{name} is not available: {error}{advice}")),
             error => {
                 Failure::from(error).reworded(|reason| format!("{name} is not available: {reason}"))
             }

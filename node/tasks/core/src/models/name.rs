@@ -24,8 +24,8 @@ pub struct ModelAddress {
 /// Whose agents may answer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Owners {
-    /// Every member of a private mesh. On a public network, the first owner that this node used the
-    /// name with.
+    /// In a private mesh, the members that [`crate::names`] selects. On a public network, the first
+    /// owner that this node used the name with.
     Default,
     Any,
     Only(AccountId),
