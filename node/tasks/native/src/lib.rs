@@ -51,6 +51,7 @@ mod pool;
 mod portal;
 mod protocol;
 mod runner;
+mod secret_names;
 mod snapshot;
 mod view;
 
@@ -68,6 +69,7 @@ pub use protocol::{
     STOP_GRACE, TreeSource,
 };
 pub use runner::{NativeRun, Runner, RunnerSettings};
+pub use secret_names::{SECRET_NAMES, has_secret_name};
 pub use snapshot::{Checkpointing, Snapshot, SnapshotEntry, SnapshotNews, Staging};
 
 /// The hidden first argument with which the `mesh30k` binary calls [`helper_main`].

@@ -6,20 +6,10 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::sync::LazyLock;
 
-use ignore::gitignore::{Gitignore, GitignoreBuilder};
 use mesh30k_client::blobs::Candidate;
 use mesh30k_files::confined::is_hidden;
+use mesh30k_native::has_secret_name;
 
-/// Patterns for the end of a secret's path, in any case. The last match decides, and `!` marks an
-/// exception.
-const SECRETS: &str = "
-    .env.* .env-* .env_* *.env .envrc .renviron .netrc .npmrc .pypirc .pgpass .my.cnf .s3cfg .boto .htpasswd .*_history
-    .ssh .gnupg .aws .azure .kube .docker/config.json .config/gcloud .config/gh .dvc/config.local huggingface/token
-    .git/config .git/modules .git-credentials .hg/hgrc id_rsa id_dsa id_ecdsa id_ed25519 *.key *.p12 *.pfx *.jks *.kdbx
-    .*token *.token token.json kaggle.json rclone.conf .cdsapirc *.tfstate client_secret*.json .vault*pass* .*api*key*
-    credentials .credentials* credentials.json credentials.toml credentials.y*ml
-    secrets .secret* secrets.json secrets.toml secrets.y*ml !*.example !*.sample !*.template !example.env
-";
 /// What no job misses.
 const CACHES: &str = "__pycache__ .pytest_cache .mypy_cache .ruff_cache .ipynb_checkpoints \
     .DS_Store .replaced";
@@ -32,18 +22,6 @@ const NAMES_MAX: usize = 12;
 /// More files than this with one directory and one extension are named by a pattern.
 const SIBLINGS_MAX: usize = 3;
 
-/// `None` if a pattern is invalid, which a test rules out.
-static SECRET_PATTERNS: LazyLock<Option<Gitignore>> = LazyLock::new(|| {
-    let mut builder = GitignoreBuilder::new("/");
-    builder.case_insensitive(true).ok()?;
-    for pattern in SECRETS.split_whitespace() {
-        let line = pattern
-            .strip_prefix('!')
-            .map_or_else(|| format!("**/{pattern}"), |_| pattern.to_owned());
-        builder.add_line(None, &line).ok()?;
-    }
-    builder.build().ok()
-});
 static HOME: LazyLock<Option<PathBuf>> =
     LazyLock::new(|| std::env::home_dir()?.canonicalize().ok());
 
@@ -79,21 +57,17 @@ pub(super) fn reason(entry: &Candidate<'_>) -> Option<Reason> {
 /// Returns whether the absolute `path` looks like a secret, or lies in one. The user has chosen
 /// `root` and its parents.
 pub(super) fn is_secret(path: &Path, root: &Path) -> bool {
-    let has_secret_name = |path: &Path| {
-        // Programs keep logins under too many names there.
-        let is_setting = HOME
-            .as_deref()
-            .is_some_and(|home| home.starts_with(root) && path.parent() == Some(home))
-            && path.file_name().is_some_and(is_hidden);
-        is_setting
-            || SECRET_PATTERNS
-                .as_ref()
-                .is_none_or(|patterns| patterns.matched(path, false).is_ignore())
-    };
     path.ancestors()
         .take_while(|path| !root.starts_with(path))
-        .any(has_secret_name)
+        .any(|path| has_secret_name(path) || is_setting(path, root))
         || has_private_key(path)
+}
+
+/// Programs keep logins under too many names among the hidden entries of the home directory.
+fn is_setting(path: &Path, root: &Path) -> bool {
+    HOME.as_deref()
+        .is_some_and(|home| home.starts_with(root) && path.parent() == Some(home))
+        && path.file_name().is_some_and(is_hidden)
 }
 
 /// Recognises PEM keys and the key files of cloud service accounts, which can have any name.
@@ -212,7 +186,7 @@ mod tests {
     fn python_sdk_has_the_same_rules() {
         let source = include_str!("../../../../sdk/mesh30k/_mounts.py");
         assert!(
-            [SECRETS, CACHES, TOOL_DIRS]
+            [mesh30k_native::SECRET_NAMES, CACHES, TOOL_DIRS]
                 .iter()
                 .all(|list| source.contains(&format!("\"{list}\"")))
         );
