@@ -5,6 +5,7 @@ from __future__ import annotations
 import functools
 import os
 import stat
+import re
 import struct
 from collections.abc import Iterator, Mapping
 from pathlib import Path
@@ -30,6 +31,7 @@ SECRETS = """
 CACHES = "__pycache__ .pytest_cache .mypy_cache .ruff_cache .ipynb_checkpoints .DS_Store .replaced"
 TOOL_DIRS = ".git .hg .svn .jj .tox .nox .pixi .failed .stopped"
 KEY_BYTES_MAX = 16 << 10
+KEY_PATTERN = rb"-----BEGIN[A-Z0-9 ]* PRIVATE KEY[A-Z ]*-----(\r?\n[A-Za-z-]+: [ -~]*)*(\s|\\[nr])*[A-Za-z0-9+/]{40}"
 
 
 class Uploader:
@@ -82,10 +84,7 @@ def stays_at_home(path: Path) -> bool:
     matches = [pattern for pattern in SECRETS.split() if lower.match(pattern.lstrip("!"))]
     if matches and not matches[-1].startswith("!"):
         return True
-    if path.suffix in ("", ".pem", ".json", ".asc", ".p8") and path.is_file() and path.stat().st_size <= KEY_BYTES_MAX:
-        content = path.read_bytes()
-        return b"-----BEGIN" in content and b"PRIVATE KEY" in content
-    return False
+    return path.is_file() and path.stat().st_size <= KEY_BYTES_MAX and re.search(KEY_PATTERN, path.read_bytes()) is not None
 
 
 @functools.lru_cache(maxsize=10_000)

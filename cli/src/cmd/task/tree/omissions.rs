@@ -1,7 +1,6 @@
 //! What stays at home when a directory is sent to a job, and the notices that name it.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::ffi::OsStr;
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::sync::LazyLock;
@@ -9,6 +8,7 @@ use std::sync::LazyLock;
 use mesh30k_client::blobs::Candidate;
 use mesh30k_files::confined::is_hidden;
 use mesh30k_native::has_secret_name;
+use regex::bytes::Regex;
 
 /// What no job misses.
 const CACHES: &str = "__pycache__ .pytest_cache .mypy_cache .ruff_cache .ipynb_checkpoints \
@@ -17,11 +17,16 @@ const CACHES: &str = "__pycache__ .pytest_cache .mypy_cache .ruff_cache .ipynb_c
 const TOOL_DIRS: &str = ".git .hg .svn .jj .tox .nox .pixi .failed .stopped";
 /// A larger file is not searched for a private key.
 const KEY_BYTES_MAX: u64 = 16 << 10;
+/// The first line of a private key, with optional headers, and the start of its content. A program
+/// or a manual that only mentions that line does not match.
+const KEY_PATTERN: &str = r"-----BEGIN[A-Z0-9 ]* PRIVATE KEY[A-Z ]*-----(\r?\n[A-Za-z-]+: [ -~]*)*(\s|\\[nr])*[A-Za-z0-9+/]{40}";
 /// Maximum number of names in a notice.
 const NAMES_MAX: usize = 12;
 /// More files than this with one directory and one extension are named by a pattern.
 const SIBLINGS_MAX: usize = 3;
 
+/// `None` if the pattern is invalid, which a test rules out.
+static PRIVATE_KEY: LazyLock<Option<Regex>> = LazyLock::new(|| Regex::new(KEY_PATTERN).ok());
 static HOME: LazyLock<Option<PathBuf>> =
     LazyLock::new(|| std::env::home_dir()?.canonicalize().ok());
 
@@ -72,15 +77,15 @@ fn is_setting(path: &Path, root: &Path) -> bool {
 
 /// Recognises PEM keys and the key files of cloud service accounts, which can have any name.
 fn has_private_key(path: &Path) -> bool {
-    let is_candidate = matches!(
-        path.extension().and_then(OsStr::to_str),
-        None | Some("pem" | "json" | "asc" | "p8")
-    ) && path
+    let is_small = path
         .symlink_metadata()
         .is_ok_and(|file| file.is_file() && file.len() <= KEY_BYTES_MAX);
-    is_candidate
-        && fs::read_to_string(path)
-            .is_ok_and(|text| text.contains("-----BEGIN") && text.contains("PRIVATE KEY"))
+    is_small
+        && fs::read(path).is_ok_and(|content| {
+            PRIVATE_KEY
+                .as_ref()
+                .is_none_or(|key| key.is_match(&content))
+        })
 }
 
 /// Returns one line for all that `--mount` would send, and one for each other problem.
@@ -173,12 +178,27 @@ mod tests {
     #[test]
     fn private_key_is_recognised_under_any_name() {
         let dir = tempfile::tempdir().unwrap();
-        for (name, label, expected) in [
-            ("deploy", "OPENSSH PRIVATE KEY", true),
-            ("ca.pem", "CERTIFICATE", false),
+        let content = "A".repeat(64);
+        for (name, label, rest, expected) in [
+            ("deploy", "OPENSSH PRIVATE KEY", "\n", true),
+            ("deploy.priv", "PRIVATE KEY", "\r\n", true),
+            ("account.json", "PRIVATE KEY", "\\n", true),
+            (
+                "old.txt",
+                "RSA PRIVATE KEY",
+                "\nProc-Type: 4,ENCRYPTED\n\n",
+                true,
+            ),
+            ("ca.pem", "CERTIFICATE", "\n", false),
+            ("parser.py", "PRIVATE KEY", "'\n", false),
         ] {
-            fs::write(dir.path().join(name), format!("-----BEGIN {label}-----")).unwrap();
-            assert_eq!(is_secret(&dir.path().join(name), dir.path()), expected);
+            let text = format!("-----BEGIN {label}-----{rest}{content}");
+            fs::write(dir.path().join(name), text).unwrap();
+            assert_eq!(
+                is_secret(&dir.path().join(name), dir.path()),
+                expected,
+                "{name}"
+            );
         }
     }
 
@@ -186,7 +206,7 @@ mod tests {
     fn python_sdk_has_the_same_rules() {
         let source = include_str!("../../../../sdk/mesh30k/_mounts.py");
         assert!(
-            [mesh30k_native::SECRET_NAMES, CACHES, TOOL_DIRS]
+            [mesh30k_native::SECRET_NAMES, CACHES, TOOL_DIRS, KEY_PATTERN]
                 .iter()
                 .all(|list| source.contains(&format!("\"{list}\"")))
         );
