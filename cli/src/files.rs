@@ -1,8 +1,9 @@
 //! Helpers for reading and writing user-supplied files.
 
 use std::env;
-use std::fs::{self, File};
-use std::io::{BufWriter, ErrorKind, Read as _, Write};
+use std::fs::{self, File, Permissions};
+use std::io::{self, BufWriter, ErrorKind, Read as _, Write};
+use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, Result, bail, ensure};
@@ -14,18 +15,30 @@ use serde::de::DeserializeOwned;
 use crate::exit::UsageError;
 use crate::render::reserve_stdout;
 
-/// Creates the directory `name` in the user's cache, and returns its path.
+/// Creates the directory `name` in the user's cache, and returns its path. Other users cannot enter
+/// it, because images, answers and models may be private.
 pub(crate) fn cache_folder(name: &str) -> Result<PathBuf> {
     let cache = env::var_os("XDG_CACHE_HOME")
         .map(PathBuf::from)
         .filter(|path| path.is_absolute());
     let cache = cache.or_else(|| Some(env::home_dir()?.join(".cache")));
-    let folder = cache
-        .with_context(|| format!("there is no directory for {name}; set HOME"))?
-        .join("mesh30k")
-        .join(name);
-    fs::create_dir_all(&folder).with_context(|| format!("cannot create {}", folder.display()))?;
+    let cache = cache.with_context(|| format!("there is no directory for {name}; set HOME"))?;
+
+    let root = cache.join("mesh30k");
+    let folder = root.join(name);
+    for dir in [&root, &folder] {
+        create_private(dir).with_context(|| format!("cannot create {}", dir.display()))?;
+    }
     Ok(folder)
+}
+
+/// Gives `dir` mode 0700, also if it already exists.
+fn create_private(dir: &Path) -> io::Result<()> {
+    fs::create_dir_all(dir)?;
+    if dir.metadata()?.permissions().mode() & 0o077 != 0 {
+        fs::set_permissions(dir, Permissions::from_mode(0o700))?;
+    }
+    Ok(())
 }
 
 /// Reads a UTF-8 file of at most `bytes_max` bytes and strips any byte order mark.
@@ -189,9 +202,16 @@ pub(crate) fn read_if_present(path: &Path) -> Result<Option<Vec<u8>>> {
 
 #[cfg(test)]
 mod tests {
-    use std::io;
-
     use super::*;
+
+    #[test]
+    fn existing_cache_becomes_private() {
+        let cache = tempfile::tempdir().unwrap();
+        fs::set_permissions(cache.path(), Permissions::from_mode(0o755)).unwrap();
+        create_private(cache.path()).unwrap();
+        let mode = cache.path().metadata().unwrap().permissions().mode();
+        assert_eq!(mode & 0o777, 0o700);
+    }
 
     #[test]
     fn output_is_complete_or_absent_and_never_overwrites() {
