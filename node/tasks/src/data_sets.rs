@@ -9,7 +9,7 @@ use std::{fs, io};
 use futures::future::join_all;
 use mesh30k_api::data_sets::{DATA_SETS_MAX, DataSet};
 use mesh30k_config::running::data_home;
-use mesh30k_native::{HostLink, JobView, Runner};
+use mesh30k_native::{DataDirError, HostLink, JobView, Runner};
 use mesh30k_runtime::budget::KeyedBudget;
 use mesh30k_runtime::private_file::{self, FileError};
 use mesh30k_types::failure::Failure;
@@ -86,18 +86,22 @@ impl DataSets {
         DataSet { name, dir }: DataSet,
     ) -> Result<DataSet, Failure> {
         let view = runner.view().await?;
-        let check = move || {
+        let wanted = HostDir {
+            name: name.clone(),
+            destination: name.to_string(),
+        };
+        let check = move || -> Result<_, DataDirError> {
             let place = Place::of(&dir)?;
             let wallets = data_home()
                 .ok()
                 .map(|home| home.canonicalize().unwrap_or(home));
-            view.check_data_set(&place.dir, wallets.as_slice())
-                .map(|()| place)
+            view.check_data_set(&place.dir, wallets.as_slice())?;
+            Ok((HostLink::read_only(wanted, &place.dir)?, place))
         };
-        let place = blocking(check)
+        let (link, place) = blocking(check)
             .await
             .map_err(|error| Failure::invalid(error.to_string()))?;
-        runner.try_directory(&place.dir).await?;
+        runner.try_data_set(link).await?;
         self.change(|places| match places.insert(name.clone(), place.clone()) {
             Some(old) if old.dir != place.dir => Err(Failure::invalid(format!(
                 "{name} already names {}; run `mesh30k node data remove {name}` first",

@@ -18,6 +18,8 @@ use crate::session::Session;
 #[derive(Subcommand)]
 pub(crate) enum Data {
     /// Offer a directory, read-only, to everyone who may run native jobs here.
+    ///
+    /// Jobs cannot open the files that other users cannot read, or that are named like secrets.
     #[command(after_help = "Example: mesh30k node data add imagenet /data/imagenet")]
     Add {
         /// The name that jobs ask for. Use the same name only for the same content on every host.

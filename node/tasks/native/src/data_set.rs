@@ -6,13 +6,13 @@ use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 use std::{fs, io};
 
-use rustix::fs::Access as Permission;
-
 use crate::enforcement::Confinement;
 use crate::protocol::{Access, HostPath};
+use crate::secret_names::has_secret_name;
 use crate::view::{self, SYSTEM_DIRS};
 
-/// Only this many entries of a data set are checked, those near its top first.
+/// Adding a data set checks this many entries, those near its top first. Each sandbox applies
+/// [`is_public`] to all of them.
 const CHECKED_ENTRIES_MAX: usize = 20_000;
 /// A data set must neither contain these directories nor lie in them.
 const CLOSED_DIRS: [&str; 6] = [
@@ -40,7 +40,10 @@ pub enum DataDirError {
          only data"
     )]
     Private(PathBuf),
-    #[error("jobs could not read {0:?}; change its permissions, for example with `chmod -R a+rX`")]
+    #[error(
+        "jobs could not read {0:?}, because other users cannot; choose a directory without it, or \
+         run `chmod a+rX` on it if it is not private"
+    )]
     Unreadable(PathBuf),
     #[error(
         "jobs could not follow the link {0:?}; remove it, or choose a directory that also contains \
@@ -92,15 +95,21 @@ impl JobView {
         let mut entries_left = CHECKED_ENTRIES_MAX;
         while let Some(path) = pending.pop_front() {
             let metadata = path.symlink_metadata()?;
+            if path.ends_with("lost+found") || (path != dir && has_secret_name(&path)) {
+                continue;
+            }
+
             if metadata.is_symlink() {
                 if path.exists() && view::resolve(self.confinement, &access, &path).is_none() {
                     return Err(DataDirError::Link(path));
                 }
             } else if !metadata.is_dir() && !metadata.is_file() {
                 return Err(DataDirError::Special(path));
-            } else if !self.can_read(&path, &metadata) && !path.ends_with("lost+found") {
+            } else if has_secret_name(&path) {
+                return Err(DataDirError::Private(path));
+            } else if !is_public(&path, &metadata) {
                 return Err(DataDirError::Unreadable(path));
-            } else if metadata.is_dir() && !path.ends_with("lost+found") {
+            } else if metadata.is_dir() {
                 for entry in fs::read_dir(path)?.take(entries_left) {
                     pending.push_back(entry?.path());
                     entries_left -= 1;
@@ -109,23 +118,13 @@ impl JobView {
         }
         Ok(())
     }
+}
 
-    fn can_read(&self, path: &Path, metadata: &fs::Metadata) -> bool {
-        let needed = if metadata.is_dir() {
-            Permission::READ_OK | Permission::EXEC_OK
-        } else {
-            Permission::READ_OK
-        };
-        // Root's jobs have no capabilities, and with bubblewrap they run as another user.
-        let is_stranger = rustix::process::geteuid().is_root()
-            && (self.confinement == Confinement::Bubblewrap || metadata.uid() != 0);
-        let for_others = if metadata.is_dir() { 0o5 } else { 0o4 };
-        if is_stranger {
-            metadata.mode() & for_others == for_others
-        } else {
-            rustix::fs::access(path, needed).is_ok()
-        }
-    }
+/// Returns whether jobs may read an entry of a data set: every user can, and it is not named like a
+/// secret.
+pub(crate) fn is_public(path: &Path, metadata: &fs::Metadata) -> bool {
+    let for_others = if metadata.is_dir() { 0o5 } else { 0o4 };
+    metadata.mode() & for_others == for_others && !has_secret_name(path)
 }
 
 /// Returns a private directory that `dir` contains or lies in. Data may lie in the home, but not in

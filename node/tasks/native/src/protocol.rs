@@ -34,6 +34,9 @@ pub(crate) const CHECKPOINT_GRACE: Duration = Duration::from_secs(60);
 /// Maximum size of an output archive that is returned in memory, in bytes.
 pub const ARCHIVE_IN_MEMORY_BYTES_MAX: u64 = 64 << 10;
 
+/// With bubblewrap, the data sets are mounted below this directory.
+pub(crate) const DATA_DIR: &str = "/.data";
+
 /// The directory of one mount.
 #[derive(Clone, Debug)]
 pub struct InputTree {
@@ -72,6 +75,16 @@ impl HostLink {
             target: HostPath(target.to_owned()),
             quota: None,
         })
+    }
+
+    pub(crate) const fn is_data_set(&self) -> bool {
+        self.quota.is_none()
+    }
+
+    /// Returns where bubblewrap mounts a data set. The job finds a link to it at `target`, because
+    /// Landlock cannot close files below a directory that is open, such as the job's `/tmp`.
+    pub(crate) fn mount_point(&self) -> PathBuf {
+        Path::new(DATA_DIR).join(self.wanted.name.to_string())
     }
 }
 
@@ -203,7 +216,7 @@ pub(crate) struct Launch {
     pub(crate) environment_inode: Option<u64>,
     /// Needs bubblewrap.
     pub(crate) image: Option<ImageUse>,
-    /// Their targets are also in `access`.
+    /// The targets of the caches are also in `access`.
     pub(crate) links: Vec<HostLink>,
     /// The working directory, if it is not the one in `dir`.
     pub(crate) work_dir: Option<HostPath>,
@@ -262,6 +275,10 @@ pub(crate) struct CheckpointPlan {
 }
 
 impl Launch {
+    pub(crate) fn data_sets(&self) -> impl Iterator<Item = &HostLink> {
+        self.links.iter().filter(|link| link.is_data_set())
+    }
+
     /// Returns whether `dir` is a data set or a cache, which other running jobs may use too.
     pub(crate) fn is_linked(&self, dir: &Path) -> bool {
         self.links.iter().any(|link| *link.target == *dir)

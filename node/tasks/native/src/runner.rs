@@ -388,16 +388,16 @@ impl Runner {
         })
     }
 
-    /// Checks with a trial job that a sandbox can expose `dir`.
+    /// Checks with a trial job that a sandbox can expose a data set.
     ///
     /// # Errors
     /// Fails if the sandbox cannot be built, or the job cannot enter the directory.
-    pub async fn try_directory(&self, dir: &Path) -> Result<(), Failure> {
+    pub async fn try_data_set(&self, link: HostLink) -> Result<(), Failure> {
         let mut trial = self.launch(self.machine().await?, false)?;
-        trial.args = ["sh", "-c", r#"cd "$0""#, &*dir.to_string_lossy()]
+        trial.args = ["sh", "-c", r#"cd "./$0""#, link.wanted.destination.as_str()]
             .map(str::to_owned)
             .into();
-        trial.access.readable.push(HostPath(dir.to_owned()));
+        add_links(vec![link], &mut trial);
         trial.limits.time_ms = Some(TRIAL_TIMEOUT_MS);
         match Box::pin(self.capture(trial)).await?.exit {
             Exit::Code(0) => Ok(()),
@@ -780,12 +780,9 @@ fn host_paths(paths: impl IntoIterator<Item = PathBuf>) -> io::Result<Vec<HostPa
 
 fn add_links(links: Vec<HostLink>, launch: &mut Launch) {
     for link in &links {
-        let granted = if link.quota.is_some() {
-            &mut launch.access.writable
-        } else {
-            &mut launch.access.readable
-        };
-        granted.push(link.target.clone());
+        if !link.is_data_set() {
+            launch.access.writable.push(link.target.clone());
+        }
         // Unlike the job's home, this path is the same for every part, so programs may store it in
         // the cache.
         if link.wanted.destination == CACHE_HOME {

@@ -144,6 +144,9 @@ impl Options {
                 Rule::Hide => self.add("--ro-bind", &[&"/dev/null", path]),
             }
         }
+        for link in launch.data_sets() {
+            self.add("--ro-bind", &[&source(&link.target), &link.mount_point()]);
+        }
         match &launch.image {
             Some(ImageUse::Run { root, .. }) => {
                 self.add("--ro-bind", &[&source(root), &image::SOURCE_DIR]);

@@ -11,7 +11,7 @@ use rustix::time::ClockId;
 
 use super::sys;
 use crate::enforcement::Confinement;
-use crate::protocol::Access;
+use crate::protocol::{Access, Launch};
 use crate::view::{SYSTEM_DIRS, is_visible};
 
 /// Where administrators keep secrets among the system's files, and how many levels deep we look for
@@ -107,6 +107,17 @@ impl Exposure {
             .iter()
             .try_for_each(|path| grant(&mut rules, path, Rule::Write))?;
         Ok(Self::simplified(rules))
+    }
+
+    /// Lets the path of each data set lead to its mount point, unless the job sees that path anyway.
+    pub(super) fn with_data_set_links(mut self, launch: &Launch) -> Self {
+        if launch.confinement == Confinement::Bubblewrap {
+            for link in launch.data_sets() {
+                let rule = Rule::Link(link.mount_point());
+                self.0.entry(link.target.to_path_buf()).or_insert(rule);
+            }
+        }
+        Self::simplified(self.0)
     }
 
     fn simplified(rules: BTreeMap<PathBuf, Rule>) -> Self {

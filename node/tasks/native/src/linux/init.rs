@@ -227,14 +227,20 @@ fn confine(setup: &Setup<'_>, link: &Link) -> io::Result<Option<RulesetCreated>>
     }
     cpu::lower_priority(launch)?;
 
-    match setup.bubblewrap {
-        Some(bubblewrap) => bubblewrap.enter(launch)?,
-        None => process::set_child_subreaper(Some(process::getpid()))?,
-    }
-    let has_rules = launch.confinement == Confinement::Landlock;
-    let ruleset = has_rules
-        .then(|| landlock::ruleset(launch, setup.dir, setup.exposure))
-        .transpose()?;
+    let ruleset = if let Some(bubblewrap) = setup.bubblewrap {
+        let mut ruleset = landlock::data_set_ruleset(launch, setup.dir)?;
+        bubblewrap.enter(launch)?;
+        if let Some(ruleset) = &mut ruleset {
+            landlock::allow_all_but_data_sets(ruleset)?;
+        }
+        ruleset
+    } else {
+        process::set_child_subreaper(Some(process::getpid()))?;
+        (launch.confinement == Confinement::Landlock)
+            .then(|| landlock::ruleset(launch, setup.dir, setup.exposure))
+            .transpose()?
+    };
+
     process::set_dumpable_behavior(DumpableBehavior::NotDumpable)?;
     match &setup.filter {
         Some(filter) if setup.has_broker => {
@@ -453,7 +459,10 @@ impl Server<'_> {
             }
             match &self.ruleset {
                 Some(ruleset) => {
-                    landlock::enter(ruleset.try_clone()?, !self.launch.access.devices.is_empty())?
+                    // Inside bubblewrap, Landlock guards no writes.
+                    let names_threads = self.launch.confinement == Confinement::Landlock
+                        && !self.launch.access.devices.is_empty();
+                    landlock::enter(ruleset.try_clone()?, names_threads)?
                 }
                 None if self.launch.confinement == Confinement::Bubblewrap => {
                     landlock::drop_capabilities()?

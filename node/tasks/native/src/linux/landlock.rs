@@ -2,7 +2,11 @@
 //!
 //! Landlock guards the contents of files, and other processes' memory. The seccomp filter and the
 //! broker guard the rest: file attributes, sockets, and signals on older kernels.
+//!
+//! Landlock also guards data sets, even inside bubblewrap, where a job has its owner's user. Each
+//! public file gets a rule of its own, so a file that appears later stays closed.
 
+use std::fs::File;
 use std::os::fd::IntoRawFd as _;
 use std::path::Path;
 use std::{fs, io};
@@ -17,8 +21,9 @@ use rustix::thread::{CapabilitySet, CapabilitySets, capabilities, set_capabiliti
 
 use super::exposure::{Exposure, Rule};
 use super::sys;
+use crate::data_set::is_public;
 use crate::part_dir::{PartDir, STDIN};
-use crate::protocol::{Access, Launch};
+use crate::protocol::{Access, DATA_DIR, Launch};
 
 /// We use the features of this version as far as the kernel has them.
 const VERSION: ABI = ABI::V6;
@@ -57,7 +62,86 @@ pub(super) fn ruleset(
     )?;
     allow(&mut ruleset, &dir.work(), write)?;
     allow(&mut ruleset, &dir.temp(), write)?;
+    for link in launch.data_sets() {
+        allow(&mut ruleset, &link.target, AccessFs::ReadDir.into())?;
+        allow_public_files(&mut ruleset, &link.target)?;
+    }
     Ok(ruleset)
+}
+
+/// Starts the rules of a job in bubblewrap, if it has data sets. Call it before entering the
+/// namespaces, and [`allow_all_but_data_sets`] afterwards.
+pub(super) fn data_set_ruleset(
+    launch: &Launch,
+    dir: &PartDir,
+) -> io::Result<Option<RulesetCreated>> {
+    if launch.data_sets().next().is_none() {
+        return Ok(None);
+    }
+    if !is_supported() {
+        return Err(io::Error::new(
+            io::ErrorKind::Unsupported,
+            "closing a data set's private files needs Linux 6.2 with Landlock enabled; to expose \
+             a directory with all of its files, add it to native.paths",
+        ));
+    }
+
+    let mut ruleset = Ruleset::default()
+        .handle_access(beside_data_sets())
+        .and_then(Ruleset::create)
+        .map_err(io::Error::other)?;
+    allow(&mut ruleset, &dir.0.join(STDIN), beside_data_sets())?;
+    for link in launch.data_sets() {
+        allow_public_files(&mut ruleset, &link.target)?;
+    }
+    Ok(Some(ruleset))
+}
+
+/// Runs in the namespaces, whose mounts decide about everything else.
+pub(super) fn allow_all_but_data_sets(ruleset: &mut RulesetCreated) -> io::Result<()> {
+    for entry in fs::read_dir("/")? {
+        let path = entry?.path();
+        if path != Path::new(DATA_DIR) {
+            allow(ruleset, &path, beside_data_sets())?;
+        }
+    }
+    Ok(())
+}
+
+/// The rights that Landlock guards inside bubblewrap. Any ruleset guards `Refer`, which moves a file
+/// to another directory.
+fn beside_data_sets() -> BitFlags<AccessFs> {
+    AccessFs::ReadFile | AccessFs::Execute | AccessFs::Refer
+}
+
+fn allow_public_files(ruleset: &mut RulesetCreated, data_set: &Path) -> io::Result<()> {
+    let mut pending = vec![data_set.to_owned()];
+    while let Some(path) = pending.pop() {
+        // The check and the rule use one descriptor, so they concern the same file.
+        let flags = OFlags::PATH | OFlags::NOFOLLOW | OFlags::CLOEXEC;
+        let file = match rustix::fs::open(&path, flags, Mode::empty()) {
+            Err(Errno::NOENT) => continue,
+            file => File::from(file?),
+        };
+        let metadata = file.metadata()?;
+        if !is_public(&path, &metadata) {
+            continue;
+        }
+
+        if metadata.is_file() {
+            let rule = PathBeneath::new(file, AccessFs::ReadFile | AccessFs::Execute);
+            ruleset.add_rule(rule).map_err(io::Error::other)?;
+        } else if metadata.is_dir() {
+            for entry in fs::read_dir(&path)? {
+                pending.push(entry?.path());
+            }
+        }
+    }
+    Ok(())
+}
+
+fn is_supported() -> bool {
+    sys::landlock_version().is_ok_and(|version| version >= VERSION_MIN as libc::c_long)
 }
 
 pub(super) fn server_ruleset(access: &Access, exposure: &Exposure) -> io::Result<RulesetCreated> {
@@ -87,7 +171,7 @@ fn expose(
     exposure: &Exposure,
     write: BitFlags<AccessFs>,
 ) -> io::Result<RulesetCreated> {
-    if !sys::landlock_version().is_ok_and(|version| version >= VERSION_MIN as libc::c_long) {
+    if !is_supported() {
         return Err(io::Error::new(
             io::ErrorKind::Unsupported,
             "it needs Linux 6.2 with Landlock enabled",

@@ -205,7 +205,8 @@ fn start_init(
         launch.confinement,
         workspace.owner,
         &mut host.secrets,
-    )?;
+    )?
+    .with_data_set_links(launch);
     if let Some(id) = workspace.owner {
         for path in exposure.paths(Rule::Write) {
             // Another job may be running in a cache, so root must not walk it. Only jobs have

@@ -409,6 +409,8 @@ impl Commands {
             .map_or_else(|| dir.work(), |path| path.to_path_buf());
         let mut access = launch.access.clone();
         access.writable.push(HostPath(work_dir.clone()));
+        let data_sets = launch.data_sets().map(|link| link.target.clone());
+        access.readable.extend(data_sets);
         // The path must have a slash, or `exec` would search for it again.
         let candidates: Vec<_> = if name.contains('/') {
             vec![PathBuf::from(name)]

@@ -1,7 +1,7 @@
 //! Data sets and caches, with each kind of confinement and user.
 
-use std::fs;
-use std::os::unix::fs::chown;
+use std::fs::{self, Permissions};
+use std::os::unix::fs::{PermissionsExt as _, chown, symlink};
 use std::process::Command;
 
 use mesh30k_ledger::types::Hash;
@@ -13,6 +13,7 @@ use mesh30k_types::native::Outputs;
 use crate::host::{Host, test_as_each_user};
 
 test_as_each_user!(data_set_is_read_only_and_only_for_those_who_ask);
+test_as_each_user!(data_set_exposes_no_private_file);
 test_as_each_user!(cache_belongs_to_one_person_and_has_a_quota);
 
 fn linked(host: &Host, link: &HostLink, script: &str) -> NativeRun {
@@ -50,6 +51,41 @@ async fn data_set_is_read_only_and_only_for_those_who_ask(user: Option<u32>) {
             host.runner.run(blocked).await.unwrap_err().code,
             FailureCode::Invalid
         );
+    }
+}
+
+async fn data_set_exposes_no_private_file(user: Option<u32>) {
+    for host in Host::each_mode_as(user) {
+        let dir = host.path("data");
+        for (name, mode) in [("", 0o755), ("closed", 0o700)] {
+            fs::create_dir(dir.join(name)).unwrap();
+            fs::set_permissions(dir.join(name), Permissions::from_mode(mode)).unwrap();
+            chown(dir.join(name), user, user).unwrap();
+        }
+        let write = |name: &str, mode: u32| {
+            fs::write(dir.join(name), name).unwrap();
+            fs::set_permissions(dir.join(name), Permissions::from_mode(mode)).unwrap();
+            chown(dir.join(name), user, user).unwrap();
+        };
+        write("open", 0o644);
+        write("own", 0o640);
+        write(".env", 0o644);
+        write("closed/inner", 0o644);
+        symlink(dir.join("open"), dir.join("alias")).unwrap();
+        let link = HostLink::read_only(HostDir::parse("data", None).unwrap(), &dir).unwrap();
+
+        // The late file appears after the job has started, and before it reads.
+        let script = "set -e; mkdir a b; echo >a/moved; ln a/moved b; cat b/moved >~/copy; set +e
+            until [ -e data/late ]; do sleep 0.05; done
+            cd data; cat open alias own .env closed/inner late; true";
+        let run = linked(&host, &link, script);
+        let mut usage = run.usage.subscribe();
+        let add_late_file = async {
+            usage.wait_for(Option::is_some).await.unwrap();
+            write("late", 0o600);
+        };
+        let (outcome, ()) = tokio::join!(host.succeed(run), add_late_file);
+        assert_eq!(outcome.stdout, "openopen");
     }
 }
 

@@ -16,14 +16,14 @@ use super::super::bubblewrap::{TEMP_DIR, WORK_DIR};
 use super::super::sys;
 use super::links::{self, AboveRoot, below};
 use crate::part_dir::PartDir;
-use crate::protocol::Launch;
+use crate::protocol::{DATA_DIR, Launch};
 use crate::view;
 
 /// Where the ordinary sandbox has the image, and an empty directory for the new root.
 pub(in crate::linux) const SOURCE_DIR: &str = "/.image";
 pub(in crate::linux) const NEW_ROOT_DIR: &str = "/.root";
 /// These replace whatever the image has at their place.
-const OWN_DIRS: [&str; 5] = ["/dev", "/proc", "/sys", TEMP_DIR, WORK_DIR];
+const OWN_DIRS: [&str; 6] = ["/dev", "/proc", "/sys", DATA_DIR, TEMP_DIR, WORK_DIR];
 /// These describe the job's user and network, which the image cannot know.
 const HOST_FILES: [&str; 4] = [
     "/etc/group",
@@ -77,13 +77,20 @@ impl Grafts {
             .map(Path::new)
             .into_iter()
             .filter(|file| file.is_file());
-        let links = launch.links.iter().map(|link| &*link.target);
-        let same_place = files.chain(links).map(|path| (path, path));
+        let files = files.map(|path| (path, path.to_owned()));
+        let links = launch.links.iter().map(|link| {
+            let source = if link.is_data_set() {
+                link.mount_point()
+            } else {
+                link.target.to_path_buf()
+            };
+            (&*link.target, source)
+        });
         let drivers = drivers
             .iter()
-            .map(|(place, source)| (Path::new(place), Path::new(source)));
-        let temp_dir = (Path::new("/var/tmp"), Path::new(TEMP_DIR));
-        for (place, source) in same_place.chain(drivers).chain([temp_dir]) {
+            .map(|(place, source)| (Path::new(place), PathBuf::from(source)));
+        let temp_dir = (Path::new("/var/tmp"), PathBuf::from(TEMP_DIR));
+        for (place, source) in files.chain(links).chain(drivers).chain([temp_dir]) {
             let Some((parent, name)) = place.parent().zip(place.file_name()) else {
                 continue;
             };
@@ -96,9 +103,7 @@ impl Grafts {
                 }
             };
             let parent = links::resolve(parent, AboveRoot::Stay, locate)?;
-            grafts
-                .entry(parent.join(name))
-                .or_insert_with(|| source.to_owned());
+            grafts.entry(parent.join(name)).or_insert(source);
         }
         Ok(Self(grafts))
     }
@@ -119,7 +124,11 @@ impl Grafts {
             let target = below(Path::new(NEW_ROOT_DIR), &path);
             // A graft hides those below it.
             if let Some(source) = self.0.get(&path) {
-                bind(source, &target)?;
+                if source.parent() == Some(Path::new(DATA_DIR)) {
+                    symlink(source, &target)?;
+                } else {
+                    bind(source, &target)?;
+                }
                 continue;
             }
             fs::create_dir(target)?;
