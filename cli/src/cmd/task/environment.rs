@@ -6,6 +6,7 @@
 
 mod editable;
 mod pyproject;
+mod uv;
 
 use std::ffi::OsStr;
 use std::path::Path;

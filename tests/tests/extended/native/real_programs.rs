@@ -74,6 +74,11 @@ fn python_project_gets_its_locked_versions_and_its_own_package() {
         "import six\ndef main(): assert six.__version__ == '1.15.0'",
     );
     succeeds(&ana, "mesh30k run --project -- env -C / lab");
+    succeeds(
+        &ana,
+        "printf '#!/bin/sh\\ntouch ~/ran\\n' >python; chmod +x python; echo ./python \
+         >.python-version; mesh30k run --project -- true && rm .python-version && [ ! -e ~/ran ]",
+    );
     exits(
         &ana,
         MESH_FAILED,

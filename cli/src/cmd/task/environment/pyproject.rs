@@ -2,9 +2,8 @@
 //! its `uv.lock`.
 
 use std::collections::BTreeSet;
-use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
-use std::process::{Command, Output};
+use std::process::Command;
 
 use anyhow::{Context as _, Result, bail};
 use mesh30k_types::native::ENVIRONMENT_BYTES_MAX;
@@ -143,14 +142,7 @@ impl Pyproject {
     /// Returns the locked packages as a requirements file. Fails if the lock does not match the
     /// project.
     pub(super) fn export_lock(&self, chosen: &[&str]) -> Result<String> {
-        let mut args = vec![
-            "export",
-            "--locked",
-            "--no-build",
-            "--no-hashes",
-            "--no-header",
-            "--no-annotate",
-        ];
+        let mut args = Vec::new();
         for name in chosen {
             for table in self.tables_with(name)? {
                 args.extend([
@@ -163,15 +155,14 @@ impl Pyproject {
                 ]);
             }
         }
-        let output = self.uv(&args)?;
-        if !output.status.success() {
-            let problem = String::from_utf8_lossy(&output.stderr);
-            bail!(
-                "cannot use {UV_LOCK}; if it is out of date, run `uv lock`. uv says: {}",
-                problem.trim()
-            );
-        }
-        Ok(String::from_utf8(output.stdout)?)
+
+        // An explicit request overrides `.python-version`, which may name any program. So may a
+        // request that is not a range of versions.
+        let python = self
+            .text("project/requires-python")
+            .map(str::trim)
+            .filter(|range| range.starts_with(['<', '>', '=', '~', '!']));
+        super::uv::export(&self.dir, python.unwrap_or(">=3"), &args)
     }
 
     /// Returns the tables that have an extra or a dependency group with this name.
@@ -226,28 +217,6 @@ impl Pyproject {
             output.and_then(|output| minor_version(&String::from_utf8_lossy(&output.stdout)));
         let nearest = nearest_allowed(required, system.or_else(|| minor_version(required))?);
         (Some(nearest) != system).then(|| format!("3.{nearest}"))
-    }
-
-    fn uv(&self, args: &[&str]) -> Result<Output> {
-        // uv would otherwise start the interpreter in the project's `.venv`.
-        let unused = tempfile::tempdir()?;
-        let installed = std::env::home_dir().map(|home| home.join(".local/bin/uv"));
-        for program in [PathBuf::from("uv")].into_iter().chain(installed) {
-            let mut command = Command::new(program);
-            command
-                .args(args)
-                .args(["--color", "never"])
-                .current_dir(&self.dir);
-            match command
-                .env("UV_PROJECT_ENVIRONMENT", unused.path())
-                .env_remove("UV_FROZEN")
-                .output()
-            {
-                Err(error) if error.kind() == ErrorKind::NotFound => {}
-                output => return output.context("cannot run uv"),
-            }
-        }
-        bail!("reading {UV_LOCK} needs uv, which is not on the PATH; see https://docs.astral.sh/uv")
     }
 }
 

@@ -136,10 +136,13 @@ fn is_repository(dir: &Path) -> bool {
 /// Returns the paths that a git command prints, or none if it fails.
 fn git_paths(repository: &Path, args: &[&str], separator: u8) -> Vec<PathBuf> {
     let mut git = Command::new("git");
-    // The file system monitor is a program that the repository's configuration names.
-    git.args(["-c", "core.fsmonitor=false", "-C"])
-        .arg(repository)
-        .args(args);
+    // A repository's configuration names programs: a file system monitor, hooks, and the transports
+    // with which a partial clone fetches the trees of a sparse index.
+    git.args(["-c", "core.fsmonitor=", "-c", "core.hooksPath=/dev/null"])
+        .env("GIT_ALLOW_PROTOCOL", "")
+        .env("GIT_NO_LAZY_FETCH", "1");
+    // The shims of version managers let the current directory choose the program.
+    git.current_dir("/").arg("-C").arg(repository).args(args);
     // In a hook, these describe the outermost repository.
     git.env_remove("GIT_DIR")
         .env_remove("GIT_WORK_TREE")
@@ -154,4 +157,31 @@ fn git_paths(repository: &Path, args: &[&str], separator: u8) -> Vec<PathBuf> {
     names
         .map(|name| repository.join(OsStr::from_bytes(name)))
         .collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Names a program as its monitor, and as the way to fetch a tree that its index lacks.
+    const HOSTILE_REPOSITORY: &str = r#"set -e
+        git init -q; mkdir in out; touch in/a out/b; git add .
+        git -c user.name=a -c user.email=a@b commit -qm first
+        git sparse-checkout set --sparse-index --cone in
+        rm -f ".git/objects/$(git rev-parse HEAD:out | sed 's|..|&/|')"
+        git config remote.origin.url host:path; git config remote.origin.promisor true
+        git config core.sshCommand "touch $PWD/ran; false"
+        git config core.fsmonitor "touch $PWD/ran; false"
+    "#;
+
+    #[test]
+    fn repository_runs_none_of_its_programs() {
+        let dir = tempfile::tempdir().unwrap();
+        let mut shell = Command::new("sh");
+        shell.args(["-c", HOSTILE_REPOSITORY]).current_dir(&dir);
+        assert!(shell.status().unwrap().success());
+
+        IgnoreRules::new(dir.path()).ignores(&dir.path().join("in"), true);
+        assert!(!dir.path().join("ran").exists());
+    }
 }

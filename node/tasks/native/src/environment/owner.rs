@@ -155,6 +155,15 @@ impl Owner {
         Configuration { env, files }
     }
 
+    /// Returns an XDG base directory. `default` is relative to the home directory.
+    pub(super) fn base_dir(&self, variable: &str, default: &str) -> PathBuf {
+        let named = self.variables.get(variable).map(PathBuf::from);
+        named
+            .filter(|dir| dir.is_absolute())
+            .or_else(|| self.in_home(default))
+            .unwrap_or_else(|| Path::new("/").join(default))
+    }
+
     fn in_home(&self, path: &str) -> Option<PathBuf> {
         self.variables
             .get("HOME")
