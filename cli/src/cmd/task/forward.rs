@@ -3,9 +3,14 @@
 //! The command listens on loopback, and opens one tunnel for each connection. So a forwarded port
 //! outlives a restart of the node, a gap in the network and a move of the job. Only the connections
 //! that were open are reset.
+//!
+//! A job's page can leave a service worker at its origin, and gets the cookies of its host. So each
+//! task has a loopback address of its own, and `localhost` redirects browsers there.
+
+mod browser;
 
 use std::io::{self, ErrorKind};
-use std::net::{Ipv4Addr, Ipv6Addr, TcpListener};
+use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr, TcpListener};
 use std::num::NonZeroU16;
 use std::str::FromStr;
 use std::sync::Arc;
@@ -23,9 +28,11 @@ use mesh30k_runtime::open_files;
 use mesh30k_tasks::tunnels::frames;
 use mesh30k_types::connectivity::Target;
 use parking_lot::Mutex;
+use tokio::io::AsyncWriteExt as _;
 use tokio::net::TcpStream;
 use tokio::task::spawn_blocking;
 
+use self::browser::{Entrance, HEAD_BYTES_MAX, Verdict};
 use super::RunningPart;
 use super::reconnect::{is_outage, retrying};
 use crate::output::{note, sentence};
@@ -37,6 +44,11 @@ const OUTAGE_WAIT_MS: u64 = 15_000;
 const RETRY_PAUSE: Duration = Duration::from_millis(200);
 /// A browser retries all the time, so the same warning appears at most this often.
 const WARNING_INTERVAL_MS: u64 = 30_000;
+/// How long a client of `localhost` may stay silent after the job has spoken.
+const GREETING_WAIT: Duration = Duration::from_secs(10);
+/// How long the rest of a request's headers may take.
+const HEAD_WAIT_MS: u64 = 30_000;
+const HEAD_PAUSE: Duration = Duration::from_millis(10);
 const STATUS_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Arguments of `task forward`.
@@ -59,7 +71,7 @@ pub(super) struct PortMapping {
 
 /// Local ports that are taken, but do not lead anywhere yet.
 #[derive(Default)]
-pub(super) struct Listeners(Vec<(TcpListener, PortMapping)>);
+pub(super) struct Listeners(Vec<(Vec<TcpListener>, PortMapping)>);
 
 /// What all connections to one part share.
 struct Forwarder {
@@ -95,7 +107,7 @@ impl Forward {
 
 impl Listeners {
     pub(super) fn bind(ports: &[PortMapping]) -> Result<Self> {
-        let mut listeners = Vec::new();
+        let mut all = Vec::new();
         for &PortMapping { local, job } in ports {
             let refusal = |error| {
                 anyhow!(
@@ -107,17 +119,18 @@ impl Listeners {
                 local: listener.local_addr()?.port(),
                 job,
             };
-            listeners.push((listener, ports));
+            let mut listeners = vec![listener];
             // Browsers try this address first, so another user who listened there would get their
             // requests.
             match TcpListener::bind((Ipv6Addr::LOCALHOST, ports.local)) {
-                Ok(listener) => listeners.push((listener, ports)),
+                Ok(listener) => listeners.push(listener),
                 Err(error) if error.kind() == ErrorKind::AddrInUse => return Err(refusal(error)),
                 // The machine has no IPv6.
                 Err(_) => {}
             }
+            all.push((listeners, ports));
         }
-        Ok(Self(listeners))
+        Ok(Self(all))
     }
 
     /// Forwards the connections in the background, until this process ends.
@@ -140,23 +153,35 @@ impl Listeners {
             part,
             last_warning: Mutex::default(),
         });
-        for (listener, PortMapping { local, job }) in self.0 {
-            if listener.local_addr()?.is_ipv4() {
-                note(format_args!(
-                    "Forwarding localhost:{local} to port {job} of task {}.",
-                    task.short()
-                ));
+        for (shared, PortMapping { local, job }) in self.0 {
+            let own_listener = bind_own(task, local)?;
+            let own = own_listener.local_addr()?;
+            note(format_args!(
+                "Forwarding http://{own} and localhost:{local} to port {job} of task {}.",
+                task.short()
+            ));
+
+            let shared = shared.into_iter().map(|it| (it, Entrance::Shared { own }));
+            for (listener, entrance) in shared.chain([(own_listener, Entrance::Own)]) {
+                listener.set_nonblocking(true)?;
+                let _entered = runtime.enter();
+                let listener = tokio::net::TcpListener::from_std(listener)?;
+                runtime.spawn(Arc::clone(&forwarder).accept(listener, entrance, job.get()));
             }
-            listener.set_nonblocking(true)?;
-            let _entered = runtime.enter();
-            runtime.spawn(
-                Arc::clone(&forwarder)
-                    .accept(tokio::net::TcpListener::from_std(listener)?, job.get()),
-            );
         }
         thread::spawn(move || runtime.block_on(std::future::pending::<()>()));
         Ok(())
     }
+}
+
+/// Listens at the task's own address, if possible on `port`. macOS has only one loopback address,
+/// so there the task gets only a port of its own.
+fn bind_own(task: Hash, port: u16) -> io::Result<TcpListener> {
+    // Local services use the addresses near both ends of the range.
+    let [second, third, fourth, ..] = task.0;
+    let address = Ipv4Addr::new(127, 2 + second % 252, third, 1 + fourth % 254);
+    let choices = [(address, port), (address, 0), (Ipv4Addr::LOCALHOST, 0)];
+    TcpListener::bind(choices.map(SocketAddr::from).as_slice())
 }
 
 /// Returns the command that forwards `ports` later.
@@ -176,10 +201,17 @@ pub(super) fn command(task: Hash, ports: &[PortMapping]) -> String {
 }
 
 impl Forwarder {
-    async fn accept(self: Arc<Self>, listener: tokio::net::TcpListener, port: u16) {
+    async fn accept(
+        self: Arc<Self>,
+        listener: tokio::net::TcpListener,
+        entrance: Entrance,
+        port: u16,
+    ) {
         loop {
             match listener.accept().await {
-                Ok((socket, _)) => drop(tokio::spawn(Arc::clone(&self).carry(socket, port))),
+                Ok((socket, _)) => drop(tokio::spawn(
+                    Arc::clone(&self).carry(socket, entrance, port),
+                )),
                 Err(error) => {
                     self.warn(format!("cannot accept a connection: {error}"));
                     tokio::time::sleep(RETRY_PAUSE).await;
@@ -188,10 +220,23 @@ impl Forwarder {
         }
     }
 
-    async fn carry(self: Arc<Self>, socket: TcpStream, port: u16) {
-        match Arc::clone(&self).open(&socket, port).await {
+    async fn carry(self: Arc<Self>, mut socket: TcpStream, entrance: Entrance, port: u16) {
+        let admitted = async {
+            let tunnel = Arc::clone(&self).open(&socket, port).await?;
+            match inspect(&socket, &tunnel, entrance).await {
+                Verdict::Carry => Ok(Some(tunnel)),
+                Verdict::Redirect(url) => {
+                    // This fails only if the browser has left.
+                    drop(redirect(&mut socket, &url).await);
+                    Ok(None)
+                }
+                Verdict::Refuse(reason) => Err(anyhow!(reason)),
+            }
+        };
+        match admitted.await {
             // Clients reset their connections all the time, and a lost tunnel resets the client's.
-            Ok(tunnel) => drop(frames::carry_socket(socket, tunnel, || {}).await),
+            Ok(Some(tunnel)) => drop(frames::carry_socket(socket, tunnel, || {}).await),
+            Ok(None) => {}
             Err(error) => {
                 self.warn(format!("refused a connection: {}", sentence(&error)));
                 drop(socket.set_zero_linger());
@@ -231,6 +276,56 @@ impl Forwarder {
             *last = Some((warning, now));
         }
     }
+}
+
+/// Judges a connection by the client's first bytes, without consuming them.
+async fn inspect(socket: &TcpStream, tunnel: &TcpStream, entrance: Entrance) -> Verdict {
+    let job_speaks_first = async {
+        // A lost tunnel has nothing to deliver.
+        let has_spoken = tunnel.peek(&mut [0]).await.is_ok_and(|bytes| bytes > 0);
+        match entrance {
+            // A browser would take these bytes for the answer to its next request.
+            Entrance::Shared { own } if has_spoken => {
+                tokio::time::sleep(GREETING_WAIT).await;
+                Verdict::Refuse(format!(
+                    "on localhost, the client must speak first; connect to {own} instead"
+                ))
+            }
+            Entrance::Shared { .. } | Entrance::Own => Verdict::Carry,
+        }
+    };
+    let client_speaks = async {
+        let mut start = vec![0; HEAD_BYTES_MAX];
+        let mut deadline = None;
+        loop {
+            // A client that has left gets nothing.
+            let bytes = socket.peek(&mut start).await.unwrap_or(0);
+            if let Some(verdict) = browser::judge(&start[..bytes], entrance) {
+                return verdict;
+            }
+            if monotonic() >= *deadline.get_or_insert_with(|| monotonic().plus_ms(HEAD_WAIT_MS)) {
+                return Verdict::Refuse("its HTTP request stayed incomplete".to_owned());
+            }
+            tokio::time::sleep(HEAD_PAUSE).await;
+        }
+    };
+    tokio::select! {
+        biased;
+        verdict = client_speaks => verdict,
+        verdict = job_speaks_first => verdict,
+    }
+}
+
+async fn redirect(socket: &mut TcpStream, url: &str) -> io::Result<()> {
+    let response = format!(
+        "HTTP/1.1 307 Temporary Redirect\r\nLocation: {url}\r\nContent-Length: 0\r\n\
+         Connection: close\r\n\r\n"
+    );
+    socket.write_all(response.as_bytes()).await?;
+    socket.shutdown().await?;
+    // Closing a socket with unread bytes would reset it.
+    tokio::io::copy(socket, &mut tokio::io::sink()).await?;
+    Ok(())
 }
 
 /// Fails unless a connection comes from this process's own user. TCP has no peer credentials.

@@ -43,35 +43,46 @@ def finish(connection, data):
     assert connection.makefile().read() == hashlib.sha256(data).hexdigest()
 
 
-def greeted(port):
-    connection = socket.create_connection(("127.0.0.1", int(port)), WAIT_S)
+def browse(address):
+    """At localhost, a browser gets a redirect and none of the job's bytes, although the job speaks first."""
+    port = address.split(":")[1]
+    connection = socket.create_connection(("127.0.0.1", port), WAIT_S)
+    time.sleep(1)
+    connection.sendall(f"GET /a?b HTTP/1.1\r\nHost: localhost:{port}\r\nSec-Fetch-Site: none\r\n\r\n".encode())
+    answer = connection.makefile().read()
+    assert answer.startswith("HTTP/1.1 307") and f"Location: http://{address}/a?b" in answer, answer
+
+
+def greeted(address):
+    host, _, port = address.rpartition(":")
+    connection = socket.create_connection((host or "127.0.0.1", int(port)), WAIT_S)
     return connection, connection.recv(9, socket.MSG_WAITALL).decode()
 
 
-def ask(port):
-    connection, identity = greeted(port)
+def ask(address):
+    connection, identity = greeted(address)
     finish(connection, os.urandom(4 << 20))
     print(identity)
 
 
-def ask_as_nobody(port):
+def ask_as_nobody(address):
     import encodings.idna  # noqa: F401
 
     os.setuid(NOBODY)
-    ask(port)
+    ask(address)
 
 
-def hold(port, count, command):
+def hold(address, count, command):
     """Runs a command while `count` connections are open, and then uses them."""
-    connections = [greeted(port)[0] for _ in range(int(count))]
+    connections = [greeted(address)[0] for _ in range(int(count))]
     assert os.system(command) == 0
     for number, connection in enumerate(connections):
         finish(connection, str(number).encode())
 
 
-def time_reset(port, command):
+def time_reset(address, command):
     """Prints the milliseconds from the end of a command to the reset of an open connection."""
-    connection, _ = greeted(port)
+    connection, _ = greeted(address)
     assert os.system(command + " >&2") == 0
     started = time.monotonic()
     try:

@@ -24,7 +24,8 @@ const BEFORE_SILENCE_TIMEOUT: Duration = Duration::from_secs(5);
 /// A command that forwards a free local port to a job.
 pub(crate) struct Forwarded {
     pub(crate) command: Background,
-    pub(crate) port: u16,
+    /// The task's own address, with the port.
+    pub(crate) address: String,
     pub(crate) id: String,
 }
 
@@ -32,21 +33,22 @@ impl Forwarded {
     /// Starts `mesh30k` with `arguments`.
     pub(crate) fn start(user: &Member, name: &str, arguments: &str) -> Self {
         let command = start(user, name, &format!("exec mesh30k {arguments} </dev/null"));
-        let (port, id) = wait_until("the port is forwarded", OUTCOME_TIMEOUT, || {
+        let (address, id) = wait_until("the port is forwarded", OUTCOME_TIMEOUT, || {
             let said = command.said();
             let parse = || {
-                let (port, rest) = said
-                    .split_once("Forwarding localhost:")?
-                    .1
-                    .split_once(' ')?;
+                let (address, rest) = said.split_once("Forwarding http://")?.1.split_once(' ')?;
                 Some((
-                    port.parse().ok()?,
+                    address.to_owned(),
                     rest.split_once("of task ")?.1.split_once('.')?.0.to_owned(),
                 ))
             };
             parse().ok_or_else(|| said.clone())
         });
-        Self { command, port, id }
+        Self {
+            command,
+            address,
+            id,
+        }
     }
 
     fn server(user: &Member, name: &str, options: &str) -> Self {
@@ -61,7 +63,7 @@ impl Forwarded {
 
     /// Returns the identity of the job's process.
     fn ask(&self, user: &Member) -> String {
-        ok(user, &format!("python3 tunnels.py ask {}", self.port))
+        ok(user, &format!("python3 tunnels.py ask {}", self.address))
     }
 }
 
@@ -95,9 +97,10 @@ fn only_the_submitter_reaches_a_jobs_ports_and_shells() {
         &ana,
         &format!(
             "python3 tunnels.py hold {} 200 'mesh30k run --host ben -- true </dev/null'",
-            job.port
+            job.address
         ),
     );
+    ok(&ana, &format!("python3 tunnels.py browse {}", job.address));
     check_shells(&ana, &job.id);
     check_strangers(&ana, &ben, &job);
 
@@ -105,7 +108,7 @@ fn only_the_submitter_reaches_a_jobs_ports_and_shells() {
     exits(
         &ana,
         1,
-        &format!("python3 tunnels.py ask {}", silent.port),
+        &format!("python3 tunnels.py ask {}", silent.address),
         &["ConnectionResetError"],
     );
     silent.command.wait_for_stderr("nothing listens on port 9");
@@ -133,7 +136,7 @@ fn remove_host(ana: &Member, ben: &Member, job: &Forwarded) -> Duration {
     );
     let waited_ms: u64 = ok(
         ana,
-        &format!("python3 tunnels.py time_reset {} '{removal}'", job.port),
+        &format!("python3 tunnels.py time_reset {} '{removal}'", job.address),
     )
     .parse()
     .unwrap();
@@ -178,7 +181,7 @@ fn check_strangers(ana: &Member, ben: &Member, job: &Forwarded) {
     exits(
         ana,
         1,
-        &format!("python3 tunnels.py ask_as_nobody {}", job.port),
+        &format!("python3 tunnels.py ask_as_nobody {}", job.address),
         &["ConnectionResetError"],
     );
     job.command.wait_for_stderr("it comes from user 65534");
@@ -247,7 +250,7 @@ fn job_with_tunnels_reaches_only_what_it_asked_for() {
     );
     let to_host = format!(
         "mesh30k task shell {} -- python3 tunnels.py ask {}",
-        job.id, job.port
+        job.id, job.address
     );
     exits(&ana, 1, &to_host, &["ConnectionRefusedError"]);
     job.command.interrupt();
@@ -260,7 +263,7 @@ fn job_with_tunnels_reaches_only_what_it_asked_for() {
     exits(
         &ana,
         1,
-        &format!("python3 tunnels.py ask {}", refused.port),
+        &format!("python3 tunnels.py ask {}", refused.address),
         &["ConnectionResetError"],
     );
     refused.command.wait_for_stderr("shares its host's network");
