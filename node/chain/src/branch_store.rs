@@ -54,7 +54,8 @@ pub(crate) struct BranchRecord {
     pub(crate) set_aside_as: Option<String>,
     /// The members' addresses when a ledger was last abandoned. An empty ledger has none.
     pub(crate) contacts: Vec<String>,
-    /// The members that an abandoned ledger had removed, until the new ledger has caught up.
+    /// The members that an abandoned ledger had removed, or that a restore has not kept, until the
+    /// new ledger has caught up.
     pub(crate) removed: Vec<Removal>,
     /// The base block of a recovery that was undone, until this node has revoked the invitations
     /// that are open again.

@@ -197,12 +197,15 @@ fn survey(
     let (listed, guests): (BTreeMap<_, _>, BTreeMap<_, _>) = tips
         .into_iter()
         .partition(|(peer, _)| roster.node_of(peer).is_some());
+    let mut others = query::members(state)?;
+    others.retain(|member| member.account != ledger.wallet().account() && !member.is_temporary);
+    let awaits_owner = ledger
+        .reader()
+        .kept_members()
+        .is_some_and(|kept| others.iter().any(|member| kept.awaits_decision_on(member)));
     let mut absent = Vec::new();
-    for member in query::members(state)?
-        .into_iter()
-        .filter(|member| member.account != ledger.wallet().account())
-    {
-        if !member.is_temporary
+    for member in others {
+        if !ledger.reader().refuses(&member)
             && roster
                 .peer_of(member.node)
                 .is_none_or(|peer| !listed.contains_key(&peer))
@@ -212,7 +215,7 @@ fn survey(
     }
     // The volunteers of a public network are never all online, so one answer must do.
     let has_absent_member = if query::network_kind(state)?.is_membership_closed() {
-        !absent.is_empty()
+        awaits_owner || !absent.is_empty()
     } else {
         listed.is_empty() && roster.nodes.len() > 1
     };
@@ -273,6 +276,7 @@ async fn start_round(
             .block(height)?
             .is_some_and(|last| last.block.header.round < round)
     {
+        member_recovery::remove_refused_members(ledger)?;
         return Ok(store.set_fence(None)?);
     }
     Ok(member_recovery::recover(ledger, key, account_key, me, Some(height)).await?)

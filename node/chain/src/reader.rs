@@ -8,6 +8,7 @@ pub use proofs::StateProofError;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
+use arc_swap::ArcSwapOption;
 use mesh30k_chain_core::LedgerStore;
 use mesh30k_ledger::features::upgrades::{Outdated, PendingUpgrade};
 use mesh30k_ledger::genesis::Genesis;
@@ -18,6 +19,8 @@ use mesh30k_ledger::types::{Hash, Height, TimeMs};
 use mesh30k_runtime::clock;
 use mesh30k_runtime::roster::{Roster, SharedRoster};
 use tokio::sync::watch;
+
+use crate::kept_members::KeptMembers;
 
 /// Grace period before an outdated node stops working in its sector, in ms. It lets running events
 /// finish and gives the operator time to update without an outage.
@@ -39,6 +42,7 @@ struct Inner {
     genesis: Genesis,
     store: LedgerStore,
     roster: SharedRoster,
+    kept_members: ArcSwapOption<KeptMembers>,
     supported_version: u64,
     context: ChainContext,
     finals: watch::Sender<FinalBlockTip>,
@@ -53,6 +57,7 @@ impl LedgerReader {
         genesis: Genesis,
         store: LedgerStore,
         roster: SharedRoster,
+        kept_members: Option<KeptMembers>,
         supported_version: u64,
         tip: FinalBlockTip,
     ) -> Self {
@@ -61,6 +66,7 @@ impl LedgerReader {
             finals: watch::Sender::new(tip),
             final_at_ms: AtomicU64::new(clock::monotonic().0),
             complete_above: AtomicU64::new(tip.height.0),
+            kept_members: ArcSwapOption::from_pointee(kept_members),
             genesis,
             store,
             roster,

@@ -10,12 +10,14 @@ use mesh30k_ledger::codec::encode;
 use mesh30k_ledger::features::topology::TopologyChanges;
 use mesh30k_ledger::operation::Effect;
 use mesh30k_ledger::outcome::{DueEvent, Outcome};
+use mesh30k_ledger::query;
 use mesh30k_ledger::state::ChangeSet;
 use mesh30k_ledger::types::TxId;
 use mesh30k_p2p::Control;
 use mesh30k_runtime::lanes;
 use mesh30k_runtime::roster::Roster;
 use mesh30k_runtime::telemetry::Metrics;
+use parking_lot::Mutex;
 use tracing::{Level, debug, debug_span};
 
 use crate::evidence::EvidenceStore;
@@ -37,6 +39,8 @@ struct Inner {
     evidence: EvidenceStore,
     control: Control,
     metrics: Metrics,
+    /// Orders the updates of the roster.
+    roster_update: Mutex<()>,
 }
 
 impl Replication {
@@ -57,6 +61,7 @@ impl Replication {
             evidence,
             control,
             metrics,
+            roster_update: Mutex::default(),
         }))
     }
 
@@ -110,10 +115,8 @@ impl Replication {
         match TopologyChanges::of(changes) {
             Ok(changes) if changes.is_empty() => {}
             Ok(changes) => {
-                self.0
-                    .reader
-                    .shared_roster()
-                    .store(self.0.reader.roster().with(&changes));
+                let _updating = self.0.roster_update.lock();
+                self.store_roster(self.0.reader.roster().with(&changes));
                 if !changes.nodes.is_empty() || !changes.removed_nodes.is_empty() {
                     self.set_members();
                 }
@@ -122,15 +125,39 @@ impl Replication {
         }
     }
 
-    /// Rebuilds the roster from the state, at startup or after a snapshot sync.
+    /// Rebuilds the roster from the state, at startup, after a snapshot sync, or when the owner
+    /// readmits a member.
     pub(crate) fn refresh_roster(&self) {
+        let _updating = self.0.roster_update.lock();
         match self.0.reader.read(Roster::read) {
             Ok(roster) => {
-                self.0.reader.shared_roster().store(roster);
+                self.store_roster(roster);
                 self.set_members();
             }
             Err(error) => tracing::error!(%error, "cannot read the topology from the ledger state"),
         }
+    }
+
+    /// Publishes a roster, without the members that a restored node refuses.
+    fn store_roster(&self, mut roster: Roster) {
+        let reader = &self.0.reader;
+        if reader.kept_members().is_some() {
+            let mut members = reader
+                .read(query::members)
+                .unwrap_or_else(|error| crate::stop_process(&error));
+            members.retain(|member| !reader.refuses(member));
+
+            // The state may be some blocks ahead, and no longer list a refused member.
+            let nodes = roster.nodes.values().map(|node| node.record.id);
+            let omitted = nodes.filter(|node| members.iter().all(|kept| kept.node != *node));
+            let changes = TopologyChanges {
+                removed_nodes: omitted.collect(),
+                ..TopologyChanges::default()
+            };
+            roster = roster.with(&changes);
+        }
+
+        reader.shared_roster().store(roster);
     }
 
     /// Gives the network all members of a private mesh. The roster must already be stored, because

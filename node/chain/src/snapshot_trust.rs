@@ -28,6 +28,7 @@ use mesh30k_runtime::roster;
 use serde::{Deserialize, Serialize};
 
 use crate::handle::LedgerHandle;
+use crate::reader::LedgerReader;
 use crate::wire::GetBlocks;
 
 /// A snapshot that this node has refused. It has no effect once the node has a later block than
@@ -134,11 +135,11 @@ pub(crate) fn unconfirmed_operators(ledger: &LedgerHandle) -> Result<Vec<PublicK
 /// fork.
 pub(crate) fn known_members(ledger: &LedgerHandle) -> Result<Vec<KnownMember>, StateError> {
     if let Some(token) = newer_token(ledger) {
-        return Ok(token.merged_with(ledger.reader().read(members_in)?));
+        return Ok(token.merged_with(members_of(ledger)?));
     }
     let former = ledger.trust().branch().record().former_members;
     if former.is_empty() {
-        ledger.reader().read(members_in)
+        members_of(ledger)
     } else {
         Ok(former)
     }
@@ -150,7 +151,7 @@ pub(crate) fn known_members(ledger: &LedgerHandle) -> Result<Vec<KnownMember>, S
 /// A node that is behind its token or its abandoned ledger replays epochs whose validators may have
 /// been removed.
 pub(crate) fn block_sources(ledger: &LedgerHandle) -> Result<Option<Vec<PeerId>>, StateError> {
-    let members = later_members(ledger);
+    let members = later_members(ledger)?;
     if members.is_empty() {
         return Ok(None);
     }
@@ -167,22 +168,26 @@ pub(crate) fn may_relay<'a>(
     peer: PeerId,
     sets: impl IntoIterator<Item = &'a ValidatorSet>,
 ) -> bool {
+    let members = later_members(ledger).unwrap_or_else(|error| crate::stop_process(&error));
     let roster = ledger.reader().roster();
-    is_source_for(&later_members(ledger), peer, sets, |node| {
-        roster.peer_of(node)
-    })
+    is_source_for(&members, peer, sets, |node| roster.peer_of(node))
 }
 
-/// Returns the members that a newer token or an abandoned ledger names. It is empty unless this
-/// node is replaying.
-fn later_members(ledger: &LedgerHandle) -> Vec<KnownMember> {
+/// Returns the members that a newer token or an abandoned ledger names, or that were kept at a
+/// restore. It is empty unless this node is replaying, or refuses a member.
+fn later_members(ledger: &LedgerHandle) -> Result<Vec<KnownMember>, StateError> {
     if !ledger.reader().genesis().kind().is_membership_closed() {
-        return Vec::new();
+        return Ok(Vec::new());
     }
-    match newer_token(ledger) {
-        Some(token) => token.contacts,
-        None => ledger.trust().branch().record().former_members,
+    if let Some(token) = newer_token(ledger) {
+        return Ok(token.contacts);
     }
+
+    let former = ledger.trust().branch().record().former_members;
+    if former.is_empty() && !ledger.reader().refused_members()?.is_empty() {
+        return members_of(ledger);
+    }
+    Ok(former)
 }
 
 fn is_source_for<'a>(
@@ -213,10 +218,22 @@ fn sources_among(
     can_forge.then_some(peers)
 }
 
-fn members_in(state: &dyn StateRead) -> Result<Vec<KnownMember>, StateError> {
+/// Returns the members on this node's ledger, without those that it refuses after a restore.
+fn members_of(ledger: &LedgerHandle) -> Result<Vec<KnownMember>, StateError> {
+    let reader = ledger.reader();
+    reader.read(|state| members_in(state, reader))
+}
+
+fn members_in(
+    state: &dyn StateRead,
+    reader: &LedgerReader,
+) -> Result<Vec<KnownMember>, StateError> {
     let operators = query::operators(state)?;
     let mut members = Vec::new();
     for member in query::members(state)? {
+        if reader.refuses(&member) {
+            continue;
+        }
         let Some(node) = query::node(state, member.node)? else {
             continue;
         };

@@ -19,6 +19,7 @@ use mesh30k_ledger::types::{Hash, NodeId};
 use mesh30k_p2p::{AcceptError, Control};
 use mesh30k_runtime::disk::DiskHandle;
 use mesh30k_runtime::lanes;
+use mesh30k_runtime::private_file::FileError;
 use mesh30k_runtime::raft::ProcessGroups;
 use mesh30k_runtime::roster::SharedRoster;
 use mesh30k_runtime::supervise::{spawn_critical, spawn_restarted};
@@ -30,6 +31,7 @@ use super::branch_store::BranchStore;
 use super::epochs::Epochs;
 use super::evidence::submitter;
 use super::handle::{HandleInputs, LedgerHandle};
+use super::kept_members::KeptMembers;
 use super::observer::{AnnouncementSink, FEED_MAX};
 use super::peers::Peers;
 use super::reader::{FinalBlockTip, LedgerReader};
@@ -76,6 +78,9 @@ pub enum LedgerStartError {
     /// A network protocol (lane) already has a handler.
     #[error("a network lane is already in use")]
     Lane(#[from] AcceptError),
+    /// The list of the members that were kept at a restore cannot be read.
+    #[error(transparent)]
+    KeptMembers(#[from] FileError),
     /// A ledger file cannot be read.
     #[error("cannot read {path}")]
     File {
@@ -186,6 +191,7 @@ pub fn start(parts: LedgerParts<'_>) -> Result<LedgerService, LedgerStartError> 
         genesis,
         store,
         roster.clone(),
+        KeptMembers::load(&dir)?,
         settings.supported_version(),
         tip,
     );

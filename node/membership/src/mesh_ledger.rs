@@ -67,7 +67,7 @@ impl MeshLedger for LedgerHandle {
     }
 
     fn operators(&self) -> Result<Operators, StateError> {
-        self.reader().read(|state| query::operators(state))
+        self.reader().obeyed_operators()
     }
 
     fn freezes(&self) -> Result<Vec<FreezeRecord>, StateError> {

@@ -162,7 +162,9 @@ async fn admit(
 
 fn submit_problem(error: &SubmitError) -> ApiError {
     match error {
-        SubmitError::Rejected(_) | SubmitError::Unverified => ApiError::refused(sentence(error)),
+        SubmitError::Rejected(_) | SubmitError::Unverified | SubmitError::NotKept(_) => {
+            ApiError::refused(sentence(error))
+        }
         SubmitError::Pool(MempoolError::NonceTaken { .. }) => ApiError::conflict(sentence(error)),
         SubmitError::Pool(
             MempoolError::Full | MempoolError::AccountFull { .. } | MempoolError::RateLimited,

@@ -9,6 +9,7 @@ use mesh30k_ledger::query;
 use mesh30k_ledger::state::StateError;
 use mesh30k_membership::private::{candidates, only_relay};
 use mesh30k_membership_core::seating::must_stay;
+use mesh30k_runtime::roster::peer_of;
 
 use super::problem::ApiError;
 use super::state::ApiState;
@@ -65,19 +66,22 @@ pub(super) fn rows(state: &ApiState) -> Result<Vec<MemberRow>, StateError> {
         let mut rows = Vec::new();
         for member in query::members(view)? {
             let seen = seen.iter().find(|seen| seen.node == member.node);
-            // Both are missing for a moment while a member joins.
-            let (Some(seen), Some(node)) = (seen, roster.nodes.get(&member.node)) else {
+            // The roster omits the members that a restored node refuses.
+            let node = query::node(view, member.node)?;
+            let peer = node.as_ref().and_then(|node| peer_of(&node.transport_key));
+            // A member that is joining has not been seen yet.
+            let (Some(seen), Some(node), Some(peer)) = (seen, node, peer) else {
                 continue;
             };
             rows.push(MemberRow {
                 node: member.node,
                 name: member.name,
                 account: member.account,
-                peer_id: node.peer.to_string(),
-                addresses: node.record.addresses.clone(),
+                peer_id: peer.to_string(),
+                addresses: node.addresses,
                 is_self: me == Some(member.node),
                 is_online: seen.is_online,
-                version: super::versions::release_of(state.control(), &node.peer)
+                version: super::versions::release_of(state.control(), &peer)
                     .map(|release| release.to_string()),
                 is_operator: operators.keys.contains(&member.account_key),
                 is_validator: seen.is_validator,
@@ -86,7 +90,7 @@ pub(super) fn rows(state: &ApiState) -> Result<Vec<MemberRow>, StateError> {
                 is_reachable: seen.is_reachable,
                 must_stay: needed.contains(&member.node) || relay == Some(member.node),
                 joined: member.joined,
-                region: node.record.region,
+                region: node.region,
                 agents: roster.hosted_by(member.node).count(),
                 usage: query::usage(view, &member.account)?,
             });

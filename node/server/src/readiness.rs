@@ -154,6 +154,21 @@ impl ApiState {
         ))
     }
 
+    /// Names the members that were not kept when this node was restored, until they are removed.
+    fn refused_members(&self) -> Option<String> {
+        let refused = self.ledger().reader().refused_members().ok()?;
+        let names: Vec<&str> = refused.iter().map(|member| member.name.as_str()).collect();
+        (!names.is_empty()).then(|| {
+            format!(
+                "this node refuses {}, which you did not keep at the restore; run \
+                 `mesh30k node recover --readmit NAME` for each that is still a member. Remove the \
+                 others with `mesh30k mesh member remove NAME` on an operator, or with \
+                 `mesh30k node recover` if the ledger is paused",
+                names.join(", ")
+            )
+        })
+    }
+
     /// Warns while a replaced validator may be making blocks on the other side of a partition.
     fn possible_fork(&self, members: &[MemberRow]) -> Option<String> {
         let branch = self.ledger().trust().branch();
@@ -212,6 +227,7 @@ impl ApiState {
             .silent()
             .filter(|reason| !is_stall_shown || health.stalled().as_ref() != Some(reason));
         let mut warnings = about(Kind::Validator, silent);
+        warnings.extend(about(Kind::Unreachable, self.refused_members()));
         let members = super::members::rows(self).unwrap_or_default();
         // An offline member has its own alert.
         if members

@@ -425,7 +425,12 @@ fn start_arrival(
         view: Arc::new(mesh.clone()),
         link: Box::new(P2pLink::new(control.clone(), roster.clone())),
         clock: arrival_clock(mesh),
-        rules: Arc::new(move || rules_of.read(Rules::read)),
+        rules: Arc::new(move || {
+            Ok(Rules {
+                operators: rules_of.obeyed_operators()?.keys,
+                ..rules_of.read(Rules::read)?
+            })
+        }),
         environment,
         harness,
         metrics: mesh.post().metrics().clone(),

@@ -32,6 +32,8 @@ pub enum Action {
     },
     /// Follow the branch of this member.
     Accept(MemberName),
+    /// Serve these members again, although they were not kept at a restore.
+    Readmit(Vec<MemberName>),
     /// Restart a public network on its only validator.
     Restart {
         /// Whether to continue although other nodes have blocks that this one lacks.
@@ -46,6 +48,8 @@ pub enum Action {
 pub enum Reply {
     /// The plan of a recovery. It was executed if the request confirmed it.
     Plan(RecoveryPlan),
+    /// The node serves the members again.
+    Readmitted,
     /// The public network continues after this block.
     Restarted(Height),
     /// The node follows the accepted branch.

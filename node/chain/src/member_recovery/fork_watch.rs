@@ -334,6 +334,11 @@ async fn ask_all(ledger: &LedgerHandle, peers: BTreeSet<PeerId>) -> Vec<(PeerId,
 /// Follows the branch of the member `name`, because this node's owner says so. The member may be
 /// this node. Rejects the other recoveries that wait for a decision.
 pub(super) async fn accept(ledger: &LedgerHandle, name: MemberName) -> Result<(), RecoverError> {
+    let refused = ledger.reader().refused_members()?;
+    if refused.iter().any(|member| member.name == name) {
+        return Err(Refusal::NotKept(name).into());
+    }
+
     let member = known_members(ledger)?
         .into_iter()
         .find(|member| member.name == name);

@@ -35,3 +35,4 @@ pub use files::{Action, AskError, Reply, ask};
 pub use mesh30k_chain_core::{Branch, InvitedBranch, admission_digest};
 pub use plan::RecoveryPlan;
 pub(crate) use service::{RecoverError, RecoveryOrder, apply, recover, serve};
+pub(crate) use undone_removals::remove_refused_members;

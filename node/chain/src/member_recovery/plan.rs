@@ -21,6 +21,8 @@ pub struct RecoveryPlan {
     pub replaced: Vec<MemberName>,
     /// The other members.
     pub followers: Vec<MemberName>,
+    /// The members that were not kept at a restore, and leave the mesh.
+    pub removed: Vec<MemberName>,
 }
 
 /// The reason why a recovery is not needed or not safe.
@@ -72,6 +74,13 @@ pub(crate) enum Refusal {
     #[error("no member is named {0}; see `mesh30k mesh member list`")]
     UnknownMember(MemberName),
     #[error(
+        "this node refuses {0}, which was not kept at the restore; if it is still a member, run \
+         `mesh30k node recover --readmit {0}` first"
+    )]
+    NotKept(MemberName),
+    #[error("this node refuses no member named {0}; `mesh30k status` names those that it refuses")]
+    NotRefused(MemberName),
+    #[error(
         "{0} did not show its ledger; check that it is running and has caught up, and try again"
     )]
     NoAnswer(MemberName),
@@ -119,6 +128,8 @@ pub(super) struct StalledMesh {
     pub(super) operator_keys: Vec<PublicKey>,
     /// The last final block of each other member that is reachable and has not forked.
     pub(super) reachable: BTreeMap<NodeId, Height>,
+    /// The members that were not kept when this node was restored.
+    pub(super) refused: Vec<MemberRecord>,
 }
 
 impl StalledMesh {
@@ -135,7 +146,10 @@ impl StalledMesh {
             return Err(Refusal::Temporary);
         }
         let is_validator = |member: &MemberRecord| self.validators.get(member.node).is_some();
-        let others = self.members.iter().filter(|member| member.node != me.node);
+        let others = self
+            .members
+            .iter()
+            .filter(|member| member.node != me.node && !self.refused.contains(member));
         let (lost, followers): (Vec<&MemberRecord>, Vec<&MemberRecord>) =
             others.partition(|member| is_validator(member));
         let is_operator = |member: &MemberRecord| self.operator_keys.contains(&member.account_key);
@@ -162,6 +176,7 @@ impl StalledMesh {
             becomes_operator: !is_operator(me),
             replaced: names(lost),
             followers: names(followers),
+            removed: names(self.refused.iter().collect()),
         };
         Ok((me.node, plan))
     }
@@ -243,6 +258,7 @@ mod tests {
             own_validator_key: member(me).validator_key,
             is_fenced: false,
             height: Height(10),
+            refused: Vec::new(),
             members: (1..=5).chain((me == 7).then_some(me)).map(member).collect(),
             validators: ValidatorSet(validators.iter().copied().map(member).map(seat).collect()),
             operator_keys: vec![member(1).account_key],
@@ -278,6 +294,17 @@ mod tests {
             (vec![name(2), name(3)], vec![name(4), name(5)])
         );
         assert!(!first.becomes_operator);
+    }
+
+    #[test]
+    fn plan_removes_the_members_that_a_restore_has_not_kept() {
+        let mut restored = mesh(1, &[1, 2, 3], &[]);
+        restored.refused = restored.members[2..4].to_vec();
+
+        let (_, plan) = restored.plan().unwrap();
+        assert_eq!(plan.replaced, [name(2)]);
+        assert_eq!(plan.followers, [name(5)]);
+        assert_eq!(plan.removed, [name(3), name(4)]);
     }
 
     #[test]

@@ -2,7 +2,8 @@
 //! recovery.
 
 use std::error::Error;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::join_all;
@@ -13,7 +14,8 @@ use mesh30k_consensus::storage::StoreError;
 use mesh30k_ledger::keys::{PublicKey, SecretKey};
 use mesh30k_ledger::query;
 use mesh30k_ledger::state::{StateError, StateRead};
-use mesh30k_ledger::types::{Height, NodeId, TimeMs};
+use mesh30k_ledger::types::{Height, MemberName, NodeId, TimeMs};
+use mesh30k_runtime::private_file::FileError;
 use mesh30k_runtime::request::call;
 use mesh30k_runtime::{clock, shared_tick};
 use tokio::sync::{mpsc, oneshot};
@@ -22,6 +24,7 @@ use super::files::{self, Action, Reply, Request};
 use super::fork_watch::{self, ForkWatch};
 use super::plan::{RecoveryPlan, Refusal, StalledMesh};
 use super::restart_watch::RestartWatch;
+use super::undone_removals::remove_refused_members;
 use crate::branch_store::UnseenMember;
 use crate::fencing;
 use crate::handle::LedgerHandle;
@@ -56,6 +59,8 @@ pub(crate) enum RecoverError {
     State(#[from] StateError),
     #[error("database error")]
     Store(#[from] StoreError),
+    #[error(transparent)]
+    File(#[from] FileError),
     #[error(
         "the node is shutting down or needs an update; restart it, and run `mesh30k node recover` \
          again"
@@ -103,6 +108,7 @@ pub(crate) async fn serve(
                     must_restart: ledger.trust().branch().is_ledger_abandoned(),
                 })
             }
+            Action::Readmit(names) => readmit(&ledger, &dir, &names).map(|()| Reply::Readmitted),
             Action::Restart { is_forced } => {
                 restart(&ledger, &peers, &account_key, is_forced, &orders)
                     .await
@@ -167,6 +173,26 @@ async fn handle(
     )
     .await?;
     Ok(plan)
+}
+
+/// Ends the refusal of members that were not kept at a restore.
+fn readmit(ledger: &LedgerHandle, dir: &Path, names: &[MemberName]) -> Result<(), RecoverError> {
+    let refused = ledger.reader().refused_members()?;
+    let mut keys = Vec::new();
+    for name in names {
+        let member = refused.iter().find(|member| member.name == *name);
+        let member = member.ok_or_else(|| Refusal::NotRefused(name.clone()))?;
+        keys.push(member.account_key);
+    }
+
+    if let Some(kept) = ledger.reader().kept_members() {
+        let mut kept = Arc::unwrap_or_clone(kept);
+        kept.keys.extend(keys);
+        tokio::task::block_in_place(|| kept.save(dir))?;
+        ledger.reader().set_kept_members(kept);
+        ledger.replication().refresh_roster();
+    }
+    Ok(())
 }
 
 /// Starts a new round on a public network's sole authority, without waiting for absent nodes. That
@@ -288,6 +314,7 @@ async fn survey(
         tip.map(|tip| (node, tip))
     }));
     let reachable = tips.await.into_iter().flatten().collect();
+    let refused = ledger.reader().refused_members()?;
     ledger.reader().read(|state| {
         Ok(StalledMesh {
             own_account_key,
@@ -299,6 +326,7 @@ async fn survey(
             validators: query::validator_set(state)?,
             operator_keys: query::operators(state)?.keys,
             reachable,
+            refused,
         })
     })
 }
@@ -381,6 +409,7 @@ pub(crate) async fn recover(
         .trust()
         .branch()
         .update(|record| record.unseen.extend(members));
+    remove_refused_members(ledger).unwrap_or_else(|error| crate::stop_process(&error));
     ledger.halt_state().clear();
     ledger.health().set_silent(None);
     ledger.replication().refresh_roster();

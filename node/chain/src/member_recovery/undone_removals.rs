@@ -1,4 +1,5 @@
-//! Repeats the removals, and the revocations of invitations, that a lost fork has undone.
+//! Repeats the removals, and the revocations of invitations, that a lost fork or a restore has
+//! undone.
 //!
 //! A transaction cannot be replayed on another branch, because its nonce and expiry no longer fit.
 //! Each operator of the abandoned side therefore signs the removal again, if its first signer is
@@ -89,6 +90,27 @@ fn signers_after(
         }
     }
     Ok(signers)
+}
+
+/// Makes [`settle`] remove the members that were not kept at a restore. Call it when this node
+/// continues the chain alone.
+pub(crate) fn remove_refused_members(ledger: &LedgerHandle) -> Result<(), StateError> {
+    let mut removals = Vec::new();
+    for member in ledger.reader().refused_members()? {
+        let node = ledger
+            .reader()
+            .read(|state| query::node(state, member.node))?;
+        removals.extend(node.map(|node| Removal {
+            transport_key: node.transport_key,
+            signer: Some(ledger.wallet().account_key()),
+        }));
+    }
+
+    ledger
+        .trust()
+        .branch()
+        .update(|record| record.removed.extend(removals));
+    Ok(())
 }
 
 /// Repeats the undone revocations, and repeats or reports each undone removal, once this node has

@@ -11,7 +11,7 @@ use mesh30k_ledger::query;
 use mesh30k_ledger::rejection::Rejection;
 use mesh30k_ledger::state::StateError;
 use mesh30k_ledger::transaction::SignedTransaction;
-use mesh30k_ledger::types::{AccountId, Scope, TimeMs, TxId};
+use mesh30k_ledger::types::{AccountId, MemberName, Scope, TimeMs, TxId};
 use mesh30k_runtime::{clock, shared_tick, supervise};
 
 use super::Transactions;
@@ -32,6 +32,9 @@ pub enum SubmitError {
     /// signature.
     #[error("the peer that forwarded this transaction sent an invalid signature")]
     Unverified,
+    /// A member that this node refuses has signed the transaction.
+    #[error("this node refuses member {0}, which was not kept when the node was restored")]
+    NotKept(MemberName),
     /// The chain is halted.
     #[error("{0}")]
     Halted(String),
@@ -283,6 +286,23 @@ impl Transactions {
         self.0.reader.read(|state| Claim::of(state, &signed.tx))
     }
 
+    /// Rejects the transactions of members that were not kept at a restore. Another member may
+    /// forward them before the recovery has removed their signers.
+    fn reject_refused_members<T>(
+        &self,
+        batch: &[SignedTransaction],
+        verdicts: &mut [Result<T, SubmitError>],
+    ) -> Result<(), StateError> {
+        for member in self.0.reader.refused_members()? {
+            for (signed, verdict) in batch.iter().zip(&mut *verdicts) {
+                if signed.tx.account == member.account {
+                    *verdict = Err(SubmitError::NotKept(member.name.clone()));
+                }
+            }
+        }
+        Ok(())
+    }
+
     /// Validates each transaction against the ledger. The result is `None` for those already in the
     /// mempool.
     fn assess(
@@ -304,6 +324,9 @@ impl Transactions {
         };
         let mut verdicts: Vec<Result<_, SubmitError>> =
             assessed.into_iter().zip(known).map(fresh_only).collect();
+        if origin != Origin::Validator {
+            self.reject_refused_members(batch, &mut verdicts)?;
+        }
         let (places, fresh): (Vec<usize>, Vec<&SignedTransaction>) = batch
             .iter()
             .enumerate()

@@ -38,13 +38,14 @@ enum Kind {
 }
 
 /// The protected files. `*` matches any part of a file name.
-const PROTECTED: [(&str, Kind); 21] = [
+const PROTECTED: [(&str, Kind); 22] = [
     ("store_id", Kind::Key),
     ("keys/*.key", Kind::Key),
     ("checkpoints/own/*", Kind::Exact),
     ("branch.json", Kind::Json),
     ("genesis.json", Kind::Json),
     ("halted.json", Kind::OptionalJson),
+    ("kept_members.json", Kind::Json),
     ("models.json", Kind::Json),
     ("network.json", Kind::Json),
     ("attached/agents.json", Kind::Json),

@@ -6,7 +6,6 @@ use std::path::PathBuf;
 use mesh30k_chain::LedgerReader;
 use mesh30k_ledger::codec::{decode, encode};
 use mesh30k_ledger::keys::PublicKey;
-use mesh30k_ledger::query;
 use mesh30k_ledger::state::StateError;
 use mesh30k_ledger::types::{Scope, TimeMs};
 use mesh30k_membership_core::health::{BreakerCommand, BreakerCommandError, BreakerOverrides};
@@ -134,7 +133,7 @@ impl BreakerCommandStore {
     }
 
     pub(crate) fn operators(&self) -> Result<Vec<PublicKey>, StateError> {
-        Ok(self.ledger.read(|state| query::operators(state))?.keys)
+        Ok(self.ledger.obeyed_operators()?.keys)
     }
 
     pub(crate) fn book(&self) -> MutexGuard<'_, BreakerOverrides> {

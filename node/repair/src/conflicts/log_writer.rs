@@ -216,7 +216,7 @@ impl LogWriter<'_> {
     /// Returns whether `node` can decide conflicts anyway, as the coordinator or as an operator of
     /// a private mesh.
     fn is_trusted(&self, node: NodeId) -> Result<bool, StateError> {
-        let operators = self.hub.ledger.read(|state| query::operators(state))?;
+        let operators = self.hub.ledger.obeyed_operators()?;
         let member = self.hub.ledger.read(|state| query::member(state, node))?;
         Ok(node == self.hub.mesh.me()
             || member.is_some_and(|member| operators.keys.contains(&member.account_key)))
@@ -225,9 +225,7 @@ impl LogWriter<'_> {
     async fn resolve(&self, signed: SignedCommand<ResolveCommand>) -> Result<Case, ConflictError> {
         let ledger = &self.hub.ledger;
         let id = signed.order.conflict;
-        let operators = ledger
-            .read(|state| query::operators(state))
-            .map_err(ConflictError::refused)?;
+        let operators = ledger.obeyed_operators().map_err(ConflictError::refused)?;
         signed
             .check(&ledger.context(), &operators.keys, self.hub.now())
             .map_err(ConflictError::refused)?;

@@ -32,6 +32,9 @@ pub(super) struct OneStep {
     /// which may be this machine.
     #[arg(long, value_name = "MEMBER", conflicts_with = "force")]
     accept: Option<Option<MemberName>>,
+    /// Serve these members again, although you did not keep them when you restored this node.
+    #[arg(long, value_name = "MEMBERS", value_delimiter = ',', conflicts_with_all = ["force", "accept"])]
+    readmit: Vec<MemberName>,
     /// Do not ask for confirmation.
     #[arg(long, short)]
     yes: bool,
@@ -43,12 +46,18 @@ impl OneStep {
         let config = layers(Some(&self.place.config_file()?), &[])?.finish()?;
         let has_members = config.genesis()?.kind().is_membership_closed();
         let was_running = folder.holder().is_some();
+        ensure!(
+            was_running || (self.accept.is_none() && self.readmit.is_empty()),
+            UsageError(format!(
+                "the node is not running; start it with `{}`",
+                folder.start_command()
+            ))
+        );
+
+        if !self.readmit.is_empty() {
+            return readmit(&folder, &self.readmit);
+        }
         if let Some(name) = &self.accept {
-            let start = folder.start_command();
-            ensure!(
-                was_running,
-                UsageError(format!("the node is not running; start it with `{start}`"))
-            );
             return match (name, has_members) {
                 (Some(name), true) => self.follow_member(&folder, name),
                 (None, false) => self.follow_restart(&folder),
@@ -187,6 +196,16 @@ impl OneStep {
     }
 }
 
+fn readmit(folder: &NodeDir, names: &[MemberName]) -> Result<Output> {
+    let action = Action::Readmit(names.to_vec());
+    let Reply::Readmitted = send(folder, action, &|| folder.holder().is_some())? else {
+        bail!(UNEXPECTED_REPLY)
+    };
+
+    let out = Output::new(&json!({ "readmitted": names }));
+    Ok(out.with_line(format!("readmitted {}", list(names))))
+}
+
 fn send(folder: &NodeDir, action: Action, is_running: &dyn Fn() -> bool) -> Result<Reply> {
     match member_recovery::ask(folder.path(), action, is_running) {
         Err(AskError::Refused(reason)) => Err(RefusedError(reason).into()),
@@ -230,6 +249,7 @@ fn describe(plan: &RecoveryPlan) {
         becomes_operator,
         replaced,
         followers,
+        removed,
     } = plan;
     note(format_args!(
         "This machine is at block {height}. Recovery will:"
@@ -251,6 +271,12 @@ fn describe(plan: &RecoveryPlan) {
     note(format_args!(
         "- keep every block that {survivor} has, and undo later ones, including removals of members"
     ));
+    if !removed.is_empty() {
+        note(format_args!(
+            "- remove these members, which you did not keep at the restore: {}",
+            list(removed)
+        ));
+    }
     let members = [
         std::slice::from_ref(survivor),
         replaced.as_slice(),

@@ -8,7 +8,6 @@ use mesh30k_arrival_core::event::{Event, SignedEvent};
 use mesh30k_blobs::{BlobError, Blobs, Lease, Ticket};
 use mesh30k_chain::LedgerHandle;
 use mesh30k_ledger::codec::encode;
-use mesh30k_ledger::query;
 use mesh30k_ledger::types::{AgentId, Capabilities, Hash, NodeId};
 use mesh30k_membership::mesh::MeshHandle;
 use mesh30k_membership_core::registry::{Breadth, RegistryView, Search};
@@ -41,11 +40,7 @@ impl Peers {
     /// Checks that a current operator signed an event. A switch stays valid after its event has
     /// expired.
     pub(super) fn verify(&self, signed: &SignedEvent) -> Result<(), Failure> {
-        let operators = self
-            .ledger
-            .reader()
-            .read(|state| query::operators(state))?
-            .keys;
+        let operators = self.ledger.reader().obeyed_operators()?.keys;
         signed
             .verify(&self.ledger.reader().context(), &operators)
             .map_err(|error| Failure::declined(error.to_string()))
