@@ -127,8 +127,8 @@ pub(crate) enum Node {
         /// Confirm that the mesh has no other member, so that the node does not wait for one.
         #[arg(long)]
         only_member: bool,
-        /// Tokens and approvals that stay valid: all, none, or a list such as
-        /// token:editor,agent:notes [default: ask]
+        /// Members, tokens and other grants that stay valid: all, none, or a list such as
+        /// member:ben,token:editor [default: ask]
         #[arg(long, value_name = "NAMES", value_delimiter = ',')]
         keep: Vec<String>,
     },

@@ -57,6 +57,19 @@ impl Place {
     }
 }
 
+/// Returns the data sets of the stopped node whose directory of tasks is `dir`.
+pub fn stored_data_sets(dir: &Path) -> Result<Vec<DataSet>, FileError> {
+    Ok(DataSets::open(dir)?.list())
+}
+
+/// Removes a data set from the stopped node whose directory of tasks is `dir`.
+pub fn remove_stored_data_set(dir: &Path, name: &DirName) -> Result<(), FileError> {
+    let file = dir.join(FILE);
+    let mut places: BTreeMap<DirName, Place> = private_file::load(&file)?;
+    places.remove(name);
+    private_file::save(&file, &places)
+}
+
 impl DataSets {
     pub(crate) fn open(dir: &Path) -> Result<Self, FileError> {
         let file = dir.join(FILE);

@@ -75,6 +75,7 @@ pub mod engine {
     pub use crate::running::Running;
 }
 
+pub use data_sets::{remove_stored_data_set, stored_data_sets};
 pub use executor::{ModelLimits, ModelNeeds, ModelReservation, Pressure};
 pub use handle::{StartError, TaskHandle, start};
 pub use history::{History, call_log};

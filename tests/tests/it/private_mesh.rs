@@ -131,7 +131,7 @@ fn members_need_no_keys_and_survive_move_and_restore() {
     fs::remove_dir_all(cleo.dir()).unwrap();
     says(
         &cleo,
-        "node restore cleo.backup",
+        "node restore cleo.backup --keep all",
         0,
         &["mesh30k join --dir"],
     );

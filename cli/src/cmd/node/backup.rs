@@ -24,6 +24,7 @@ use mesh30k_config::datadir::{self, GENESIS_FILE, LEDGER_COPY_FILE};
 use mesh30k_config::{Config, Layers};
 use mesh30k_files::{Access, TEMPORARY_SUFFIX, spare};
 use mesh30k_keys::identity::NodeIdentity;
+use mesh30k_ledger::query;
 use mesh30k_ledger::types::Height;
 use mesh30k_node::data_format;
 use mesh30k_store::Store;
@@ -127,7 +128,7 @@ fn add_node(
     let (_scratch, image) = taken.context(
         "cannot back up the ledger; restart the node with `mesh30k join`, and try again",
     )?;
-    if let Some(me) = image.node_of(&account_of(identity))? {
+    if let Some(me) = query::node_of_account(image.state(), &account_of(identity))? {
         selection.add_tree(archive, &Path::new("blobs").join(me.to_string()))?;
     }
     image.write(archive.begin_file(Path::new(LEDGER_COPY_FILE), false)?)?;

@@ -5,12 +5,13 @@ use std::path::Path;
 use std::sync::Arc;
 
 use mesh30k_chain_core::LedgerStore;
-use mesh30k_consensus::storage::{KvStore, RocksStore, StoreError};
-use mesh30k_ledger::query;
-use mesh30k_ledger::types::{AccountId, Height, NodeId};
+use mesh30k_config::datadir::LEDGER_COPY_FILE;
+use mesh30k_consensus::storage::{KvStore, RocksMemory, RocksStore, StoreError};
+use mesh30k_ledger::state::StateRead;
+use mesh30k_ledger::types::Height;
 
 use super::error::DatabaseError;
-use super::{copy, inspect};
+use super::{copy, inspect, opening};
 
 /// A node's ledger at one moment.
 pub struct LedgerImage {
@@ -36,9 +37,20 @@ impl LedgerImage {
         })
     }
 
-    /// Returns the node that is registered with `account`.
-    pub fn node_of(&self, account: &AccountId) -> Result<Option<NodeId>, DatabaseError> {
-        Ok(query::node_of_account(&self.store, account)?)
+    /// Loads the ledger of a backup that was extracted to `dir`. The empty directory `scratch` must
+    /// outlive the image.
+    pub fn of_backup(dir: &Path, scratch: &Path) -> Result<Self, DatabaseError> {
+        let (height, store) = opening::load_copy(
+            &dir.join(LEDGER_COPY_FILE),
+            &scratch.join("db"),
+            RocksMemory::default(),
+        )?;
+        Ok(Self { store, height })
+    }
+
+    /// Returns the state after the last final block.
+    pub fn state(&self) -> &dyn StateRead {
+        &self.store
     }
 
     /// Writes the state and the history, as the file from which [`open`](super::open) builds a

@@ -157,17 +157,27 @@ fn rebuild(
     memory: RocksMemory,
     fence: Fence,
 ) -> Result<Height, DatabaseError> {
-    let (height, mut pages) = copy::read(copy_path)?;
-    let store = create(path, memory)?;
-    while let Some(page) = pages.next_record()? {
-        store.put_page(&page)?;
-    }
+    let (height, store) = load_copy(copy_path, path, memory)?;
     // An intact copy fails this check if another version wrote it. The database then stays as it
     // is.
     store.prepare()?;
     store.set_fence(Some(fence))?;
     copy::sync(&store)?;
     Ok(height)
+}
+
+/// Creates a database in `path` with the content of a copy. Also returns its height.
+pub(super) fn load_copy(
+    copy_path: &Path,
+    path: &Path,
+    memory: RocksMemory,
+) -> Result<(Height, LedgerStore), DatabaseError> {
+    let (height, mut pages) = copy::read(copy_path)?;
+    let store = create(path, memory)?;
+    while let Some(page) = pages.next_record()? {
+        store.put_page(&page)?;
+    }
+    Ok((height, store))
 }
 
 /// Creates an empty database, in place of any that an interrupted repair has left in `path`.

@@ -62,7 +62,7 @@ fn machines_with_one_home_each_become_a_member() {
         .matches("nothing was started")
         .count();
     assert!(booted.code == Some(0) && skipped == 3, "{booted:?}");
-    shell.run_ok("node restore ben.backup --dir restored");
+    shell.run_ok("node restore ben.backup --dir restored --keep all");
     assert!(home.path().join("restored/machine.json").exists());
 
     ben.enter();

@@ -382,6 +382,54 @@ fn assert_leaked_grants_are_revoked(ana: &Member, kept: &str, leaked: &str) {
 }
 
 #[test]
+fn restored_node_refuses_and_removes_the_members_that_were_not_kept() {
+    let mut ana = Member::init("ana");
+    let mut ben = Member::new("ben");
+    ben.start("join", &ana.invite("--admin"));
+    ben.wait_ready();
+    ana.shell
+        .run_ok("agent attach numbers --save --no-trial -- seq 3");
+    ana.shell.run_ok("node config set native.allow ben");
+    ana.shell.run_ok("node backup --out ana.backup");
+    ben.node = None;
+    let cleo = ana.add("cleo");
+    ana.node = None;
+    fs::remove_dir_all(ana.dir()).unwrap();
+
+    let grants = ["operator:ben", "later-members", "native:ben"];
+    exits(&ana, 2, "mesh30k node restore ../ana.backup", &grants);
+    ana.shell.run_ok("node restore ana.backup --keep none");
+    let config = fs::read_to_string(ana.dir().join("node.toml")).unwrap();
+    assert!(!config.contains("\"ben\""), "{config}");
+
+    // The node learns of cleo from the later blocks. The refusal outlasts a restart.
+    ana.resume();
+    ana.prints("status", "This node refuses ben, cleo");
+    ana.node = None;
+    ana.resume();
+    ben.resume();
+    ana.prints("status", "This node refuses ben, cleo");
+    ben.wait_members("a connection to cleo", |members| {
+        members.len() == 3 && members[2].is_online
+    });
+    assert_ne!(ana.api().status().unwrap().role, "validator");
+    ana.wait_members("no other member is served", |members| {
+        members.iter().all(|it| it.is_online == it.is_self)
+    });
+
+    // With cleo as its witness, the node recovers by itself.
+    ana.shell.run_ok("node recover --readmit cleo");
+    wait_until_voting(&ana);
+    cleo.wait_members("the removal of ben", |members| {
+        members
+            .iter()
+            .map(|it| it.name.as_str())
+            .eq(["ana", "cleo"])
+    });
+    cleo.prints("run numbers --text x", "1 2 3");
+}
+
+#[test]
 #[ignore = "waits for a stall timeout: make soak"]
 fn only_member_revokes_restored_invitations_after_a_recovery() {
     recover_from_a_backup_with_a_revoked_invitation(Member::init("ana"));
@@ -402,7 +450,7 @@ fn recover_from_a_backup_with_a_revoked_invitation(mut ana: Member) {
     ana.node = None;
     fs::remove_dir_all(ana.dir()).unwrap();
     // Without `--only-member`, the node makes no block until the recovery.
-    ana.shell.run_ok("node restore ana.backup");
+    ana.shell.run_ok("node restore ana.backup --keep all");
     ana.resume();
     wait_until(
         "the invitation of the backup",
@@ -449,7 +497,7 @@ fn mesh_outlives_the_founders_disk_and_takes_the_founder_back() {
         unwrapped(&refused.stderr).contains("mesh30k node restore"),
         "{refused:?}"
     );
-    ana.shell.run_ok("node restore ana.backup");
+    ana.shell.run_ok("node restore ana.backup --keep all");
     ana.resume();
     wait_until_voting(&ana);
     ana.prints("invite", "mesh30k_");
@@ -651,7 +699,7 @@ fn old_backup_follows_members_that_joined_later() {
         others[0].wait_validators(validators);
         ana.node = None;
         fs::remove_dir_all(ana.dir()).unwrap();
-        ana.shell.run_ok("node restore ana.backup");
+        ana.shell.run_ok("node restore ana.backup --keep all");
         ana.resume();
         wait_until_voting(&ana);
         ana.wait_members("the later members", |members| {

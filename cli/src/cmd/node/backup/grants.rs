@@ -1,40 +1,60 @@
-//! The tokens and approvals of a backup. It cannot know which of them were revoked later, so a
-//! restore revokes all that the owner does not keep.
+//! The grants of a backup: members, tokens, approvals, data sets and the consent to native jobs. It
+//! cannot know which of them were revoked later, so a restore revokes all that the owner does not
+//! keep.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, IsTerminal as _};
 use std::net::SocketAddr;
 use std::path::Path;
 
 use anyhow::{Result, bail, ensure};
 use mesh30k_api::tokens::{OWNER_TOKEN_FILE, TokenRequest};
-use mesh30k_ledger::types::{Hash, TimeMs};
+use mesh30k_chain::KeptMembers;
+use mesh30k_chain::database::LedgerImage;
+use mesh30k_config::datadir::CONFIG_FILE;
+use mesh30k_config::{Config, Layers, NativeSettings};
+use mesh30k_keys::identity::NodeIdentity;
+use mesh30k_ledger::keys::PublicKey;
+use mesh30k_ledger::query;
+use mesh30k_ledger::types::{Hash, MemberName, TimeMs};
 use mesh30k_plans::StoredPlans;
 use mesh30k_runtime::private_file;
 use mesh30k_store::Store;
 use mesh30k_tasks::attached::{detach_stored_agents, unsaved_agents};
+use mesh30k_tasks::{remove_stored_data_set, stored_data_sets};
 use mesh30k_tokens::Tokens;
 use mesh30k_types::agent_name::AgentName;
+use mesh30k_types::host_dir::DirName;
 use serde::Serialize;
 
+use super::scratch_in;
+use crate::cmd::node::keys_of;
 use crate::confirm::is_confirmed;
 use crate::exit::UsageError;
 use crate::output::note;
 
 const ATTACHED_DIR: &str = "attached";
+const TASKS_DIR: &str = "tasks";
 const TOKENS_FILE: &str = "tokens.json";
 /// The values of `--keep` that are not the name of a grant.
 const ALL: &str = "all";
 const NONE: &str = "none";
 
-#[derive(Clone, Copy)]
 enum Subject {
+    Member(MemberName, PublicKey),
+    /// Only a vote takes an operator's role, so one that is not kept also loses its membership.
+    Operator(MemberName, PublicKey),
+    /// The members that joined after the backup, whose names the node learns from other nodes.
+    LaterMembers,
+    /// An entry of `native.allow`.
+    NativeJobs(String),
+    DataSet(DirName),
     Token(AgentName),
     Agent(AgentName),
     Plan(Hash),
 }
 
-/// A token or approval that was valid at the time of the backup.
+/// A right that was valid at the time of the backup.
 #[derive(Serialize)]
 pub(super) struct Grant {
     #[serde(skip)]
@@ -47,7 +67,12 @@ pub(super) struct Grant {
 
 impl Grant {
     fn new(subject: Subject, description: String) -> Self {
-        let name = match subject {
+        let name = match &subject {
+            Subject::Member(name, _) => format!("member:{name}"),
+            Subject::Operator(name, _) => format!("operator:{name}"),
+            Subject::LaterMembers => "later-members".to_owned(),
+            Subject::NativeJobs(entry) => format!("native:{entry}"),
+            Subject::DataSet(name) => format!("data:{name}"),
             Subject::Token(name) => format!("token:{name}"),
             Subject::Agent(name) => format!("agent:{name}"),
             Subject::Plan(hash) => format!("plan:{}", hash.short()),
@@ -64,13 +89,37 @@ impl Grant {
         format!("{} ({})", self.name, self.description)
     }
 
+    fn question(&self) -> String {
+        let condition = match self.subject {
+            Subject::Member(..) => "it was removed from the mesh",
+            Subject::Operator(..) => "it was removed, or is no longer an operator",
+            Subject::LaterMembers => "any of them was removed. You can then readmit the others",
+            _ => "you have revoked it",
+        };
+        format!("Keep {}? Say no only if {condition}.", self.label())
+    }
+
     /// Says whether it was kept, or else how to get it back.
     pub(super) fn outcome(&self) -> String {
         let label = self.label();
         if self.is_kept {
             return format!("Kept {label}.");
         }
-        let remedy = match self.subject {
+        let remedy = match &self.subject {
+            Subject::Member(name, _) | Subject::Operator(name, _) => format!(
+                "The node refuses it, and removes it from the mesh when it recovers the ledger. To \
+                 undo this before then, run `mesh30k node recover --readmit {name}`"
+            ),
+            Subject::LaterMembers => {
+                "The node refuses them, and `mesh30k status` names any that it finds".to_owned()
+            }
+            Subject::NativeJobs(_) => {
+                "To allow native jobs again, run `mesh30k node config set native.allow NAMES`"
+                    .to_owned()
+            }
+            Subject::DataSet(name) => {
+                format!("To offer it again, run `mesh30k node data add {name} DIR`")
+            }
             Subject::Token(name) => format!("For a new token, run `mesh30k node token add {name}`"),
             Subject::Agent(_) => "It keeps its state if you attach it again".to_owned(),
             Subject::Plan(_) => {
@@ -83,31 +132,39 @@ impl Grant {
 
 /// Revokes the grants in the data directory `dir` that the owner does not keep, and returns all of
 /// them. `keep` has the values of `--keep`. If it is empty, the owner must answer on a terminal.
-pub(super) fn review(dir: &Path, keep: &[String], now: TimeMs) -> Result<Vec<Grant>> {
-    let mut grants = match list(dir, now) {
-        Ok(grants) => grants,
+/// `is_alone` says that the owner has confirmed that no member has joined since.
+pub(super) fn review(
+    dir: &Path,
+    keep: &[String],
+    is_alone: bool,
+    now: TimeMs,
+) -> Result<Vec<Grant>> {
+    let (mut grants, members) = match list(dir, is_alone, now) {
+        Ok(listed) => listed,
         // One damaged file must not make the whole backup useless.
         Err(error) if keep == [ALL] => {
             note(format_args!(
-                "Warning: cannot list the restored tokens and approvals: {error:#}"
+                "Warning: cannot list the restored members and grants: {error:#}"
             ));
             return Ok(Vec::new());
         }
         Err(error) => {
-            return Err(error
-                .context("cannot list the tokens and approvals; to keep them, pass --keep all"));
+            return Err(
+                error.context("cannot list the members and grants; to keep them, pass --keep all")
+            );
         }
     };
     // A pipe on stdin may carry the backup itself.
     if keep.is_empty() && io::stdin().is_terminal() {
         for grant in &mut grants {
-            grant.is_kept = is_confirmed(&format!(
-                "Keep {}? Say no if you have revoked it.",
-                grant.label()
-            ))?;
+            grant.is_kept = is_confirmed(&grant.question())?;
         }
     } else {
         select(&mut grants, keep)?;
+    }
+
+    if let Some(members) = members {
+        refuse_other_members(dir, members, &grants, now)?;
     }
     revoke_others(dir, &grants)?;
     Ok(grants)
@@ -128,7 +185,7 @@ fn select(grants: &mut [Grant], keep: &[String]) -> Result<()> {
     };
     ensure!(
         grants.is_empty() || !keep.is_empty(),
-        refusal("you may have revoked tokens or approvals since the backup")
+        refusal("members may have been removed or grants revoked since the backup")
     );
     if keep == [NONE] {
         return Ok(());
@@ -140,7 +197,7 @@ fn select(grants: &mut [Grant], keep: &[String]) -> Result<()> {
             .find(|name| grants.iter().all(|grant| grant.name != **name))
     {
         bail!(refusal(&format!(
-            "no token or approval is called {unknown:?}"
+            "no member or grant is called {unknown:?}"
         )));
     }
     for grant in grants {
@@ -149,8 +206,72 @@ fn select(grants: &mut [Grant], keep: &[String]) -> Result<()> {
     Ok(())
 }
 
+/// Returns all grants. For a private mesh, it also returns the list that keeps all members.
+fn list(dir: &Path, is_alone: bool, now: TimeMs) -> Result<(Vec<Grant>, Option<KeptMembers>)> {
+    let config = Layers::new().file(&dir.join(CONFIG_FILE))?.finish()?;
+    let mut grants = Vec::new();
+
+    let mut members = None;
+    if config.genesis()?.kind().is_membership_closed() {
+        members = Some(list_members(dir, &config, &mut grants)?);
+        if !is_alone {
+            let description = "any machines that joined after the backup".to_owned();
+            grants.push(Grant::new(Subject::LaterMembers, description));
+        }
+    }
+
+    for entry in config.native.allow {
+        let description = "may run native jobs here".to_owned();
+        grants.push(Grant::new(Subject::NativeJobs(entry), description));
+    }
+    for set in stored_data_sets(&dir.join(TASKS_DIR))? {
+        let description = format!("jobs can read {}", set.dir.display());
+        grants.push(Grant::new(Subject::DataSet(set.name), description));
+    }
+
+    grants.extend(list_tokens_and_approvals(dir, now)?);
+    Ok((grants, members))
+}
+
+/// Adds the other members on the backup's ledger to `grants`. Returns the list that keeps them all.
+fn list_members(dir: &Path, config: &Config, grants: &mut Vec<Grant>) -> Result<KeptMembers> {
+    let own_key = NodeIdentity::load(&keys_of(config)?)?.account().public();
+    let scratch = scratch_in(dir)?;
+    let image = LedgerImage::of_backup(dir, scratch.path())?;
+    let operators = query::operators(image.state())?.keys;
+
+    // A member that an earlier restore has left out stays out.
+    let mut members = query::members(image.state())?;
+    if let Some(earlier) = KeptMembers::load(dir)? {
+        members.retain(|member| !earlier.refuses(member));
+    }
+
+    let mut keys = BTreeSet::from([own_key]);
+    for member in members {
+        let key = member.account_key;
+        keys.insert(key);
+        if key == own_key || member.is_leaving {
+            continue;
+        }
+
+        let subject = if operators.contains(&key) {
+            Subject::Operator(member.name, key)
+        } else {
+            Subject::Member(member.name, key)
+        };
+        grants.push(Grant::new(subject, format!("joined {}", member.joined)));
+    }
+
+    let backed_up_at = query::tip(image.state())?.time;
+    Ok(KeptMembers {
+        backed_up_at,
+        applies_until: backed_up_at,
+        keys,
+    })
+}
+
 /// Returns the tokens, the agents with a token, and the unexpired approvals.
-fn list(dir: &Path, now: TimeMs) -> Result<Vec<Grant>> {
+fn list_tokens_and_approvals(dir: &Path, now: TimeMs) -> Result<Vec<Grant>> {
     let folder = dir.join(ATTACHED_DIR);
     let mut grants = Vec::new();
     let tokens: BTreeMap<Hash, TokenRequest> = private_file::load(&folder.join(TOKENS_FILE))?;
@@ -185,7 +306,43 @@ fn list(dir: &Path, now: TimeMs) -> Result<Vec<Grant>> {
     Ok(grants)
 }
 
-/// Revokes the grants that are not kept. Each write also replaces the file's spare copy.
+/// Takes the members that are not kept off the list `all`, and saves it if there are any.
+fn refuse_other_members(dir: &Path, all: KeptMembers, grants: &[Grant], now: TimeMs) -> Result<()> {
+    let mut kept = all.clone();
+    for grant in grants.iter().filter(|grant| !grant.is_kept) {
+        match &grant.subject {
+            Subject::Member(_, key) | Subject::Operator(_, key) => {
+                kept.keys.remove(key);
+            }
+            Subject::LaterMembers => kept.applies_until = kept.applies_until.max(now),
+            _ => {}
+        }
+    }
+
+    if kept != all {
+        kept.save(dir)?;
+    }
+    Ok(())
+}
+
+/// Removes an entry from `native.allow`.
+fn disallow_native_jobs(dir: &Path, entry: &str) -> Result<()> {
+    let file = dir.join(CONFIG_FILE);
+    let mut allowed = Layers::new().file(&file)?.finish()?.native.allow;
+    allowed.retain(|other| other != entry);
+    if allowed.is_empty() {
+        allowed.push(NativeSettings::NONE.to_owned());
+    }
+
+    let settings = Layers::new().file(&file)?;
+    let settings = settings.flag("node restore", "native.allow", &allowed.join(","))?;
+    Ok(private_file::replace(
+        &file,
+        settings.to_text()?.as_bytes(),
+    )?)
+}
+
+/// Revokes the other grants that are not kept. Each write also replaces the file's spare copy.
 fn revoke_others(dir: &Path, grants: &[Grant]) -> Result<()> {
     if grants.iter().all(|grant| grant.is_kept) {
         return Ok(());
@@ -201,10 +358,13 @@ fn revoke_others(dir: &Path, grants: &[Grant]) -> Result<()> {
     let plans = StoredPlans::open(dir)?;
     let mut agents = Vec::new();
     for grant in grants.iter().filter(|grant| !grant.is_kept) {
-        match grant.subject {
-            Subject::Token(name) => tokens.revoke(name)?,
-            Subject::Agent(name) => agents.push(name),
-            Subject::Plan(hash) => plans.revoke(hash)?,
+        match &grant.subject {
+            Subject::Member(..) | Subject::Operator(..) | Subject::LaterMembers => {}
+            Subject::NativeJobs(entry) => disallow_native_jobs(dir, entry)?,
+            Subject::DataSet(name) => remove_stored_data_set(&dir.join(TASKS_DIR), name)?,
+            Subject::Token(name) => tokens.revoke(*name)?,
+            Subject::Agent(name) => agents.push(*name),
+            Subject::Plan(hash) => plans.revoke(*hash)?,
         }
     }
     Ok(detach_stored_agents(&folder, &agents)?)

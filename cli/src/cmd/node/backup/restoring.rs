@@ -71,9 +71,8 @@ pub(crate) fn restore(
         data_format::record(dir, manifest.data_format)?;
         archive::extract(&mut reader, dir)?;
         data_format::migrate(dir, &lock, &|step| note(format_args!("{step}")))?;
-        let grants = grants::review(dir, keep, TimeMs(clock::wall_ms()))?;
         complete(dir, &manifest, is_alone)?;
-        Ok(grants)
+        grants::review(dir, keep, is_alone, TimeMs(clock::wall_ms()))
     };
     let grants = fill_empty(folder.path(), fill).with_context(failed)?;
     // Otherwise the next machine that joins from this home directory would adopt the node.
@@ -103,8 +102,8 @@ fn report(folder: &NodeDir, kind: NetworkKind, is_alone: bool, grants: &[Grant])
          any has them.",
     );
     out.line(
-        "Everything else is as it was at the backup, including settings, saved agents and who may \
-         use them.",
+        "Everything else is as it was at the backup, including settings, saved agents, served \
+         models and who may use them.",
     );
     for grant in grants {
         out.line(grant.outcome());
@@ -114,8 +113,8 @@ fn report(folder: &NodeDir, kind: NetworkKind, is_alone: bool, grants: &[Grant])
     out.line(if is_alone {
         "The mesh continues from the last block of the backup."
     } else if kind.is_membership_closed() {
-        "The node votes again once it has reached the other members. If there are none, run \
-         `mesh30k node recover`."
+        "The node votes again once it has reached the members that you kept. If there are none, \
+         run `mesh30k node recover`."
     } else {
         "A validator votes again once it has fetched the newest blocks. `mesh30k status` shows \
          what it waits for."
