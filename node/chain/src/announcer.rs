@@ -18,7 +18,7 @@ use tracing::{debug, debug_span};
 
 use super::observer::AnnouncementSink;
 use super::reader::LedgerReader;
-use super::wire::Announcement;
+use super::wire::{Announced, Announcement};
 
 /// Announcements more than this many blocks below the local tip are not relayed.
 const OLD_BLOCKS: u64 = 16;
@@ -121,16 +121,16 @@ impl Announcer {
 /// Returns whether the certificate matches the header and the header matches the body. Without this
 /// check, a peer could replay an old certificate with arbitrary content.
 fn is_whole(announcement: &Announcement) -> bool {
-    let Announcement {
-        header,
-        certificate,
-        block,
-    } = announcement;
-    let is_certified = (certificate.height, certificate.block) == (header.height, header.id());
-    let is_body = |block: &Block| {
-        block.header == *header && Block::transactions_root(&block.transactions) == header.tx_root
-    };
-    is_certified && block.as_ref().is_none_or(is_body)
+    let certificate = &announcement.certificate;
+    let header = announcement.content.header();
+    if (certificate.height, certificate.block) != (header.height, header.id()) {
+        return false;
+    }
+
+    match &announcement.content {
+        Announced::Header(_) => true,
+        Announced::Block(block) => Block::transactions_root(&block.transactions) == header.tx_root,
+    }
 }
 
 /// Returns whether the proposer signed the block. That signature is the only part that the
@@ -140,12 +140,12 @@ fn is_proposed(
     validators: &ValidatorSet,
     context: &ChainContext,
 ) -> bool {
-    let is_signed = |block: &Block| {
-        validators
-            .get(block.header.proposer)
-            .is_some_and(|proposer| block.is_signed_by(&proposer.key, context))
+    let Announced::Block(block) = &announcement.content else {
+        return true;
     };
-    announcement.block.as_ref().is_none_or(is_signed)
+    validators
+        .get(block.header.proposer)
+        .is_some_and(|proposer| block.is_signed_by(&proposer.key, context))
 }
 
 /// The content of a certificate: a block id and a commitment.
@@ -178,32 +178,24 @@ mod tests {
     #[test]
     fn announcement_must_match_its_certificate() {
         let (block, certificate) = largest();
-        let header = block.header;
-        let whole = Announcement {
-            header,
-            certificate,
-            block: Some(block.clone()),
-        };
-        assert!(is_whole(&whole));
-        assert!(is_whole(&Announcement {
-            block: None,
-            ..whole.clone()
-        }));
-        let mut other_header = whole.clone();
+        let mut other_header = block.clone();
         other_header.header.term += 1;
         let mut other_body = block.clone();
         other_body.transactions.pop();
-        let mut filled = block;
-        filled.header.term += 1;
-        assert!(!is_whole(&other_header));
-        assert!(!is_whole(&Announcement {
-            block: Some(other_body),
-            ..whole.clone()
-        }));
-        assert!(!is_whole(&Announcement {
-            block: Some(filled),
-            ..whole
-        }));
+
+        for (content, is_accepted) in [
+            (Announced::Header(block.header), true),
+            (Announced::Block(block), true),
+            (Announced::Header(other_header.header), false),
+            (Announced::Block(other_header), false),
+            (Announced::Block(other_body), false),
+        ] {
+            let announcement = Announcement {
+                content,
+                certificate: certificate.clone(),
+            };
+            assert_eq!(is_whole(&announcement), is_accepted);
+        }
     }
 
     #[test]

@@ -110,7 +110,7 @@ pub use transactions::{SubmitError, Transactions, TxStatus};
 pub use trust::ChainTrust;
 pub use wallet::{Executed, NodeWallet, NonceReservation, VALIDITY_MS, WalletError};
 pub use wire::{
-    Announcement, Blocks, GetBlocks, GetBranch, GetCandidate, GetChunk, GetManifest,
+    Announced, Announcement, Blocks, GetBlocks, GetBranch, GetCandidate, GetChunk, GetManifest,
     GetManifestFrom, GetSetChanges, GetTip, GetVotes, ManifestPart, NextBlocks, Pruned,
     SponsorAnswer, SponsorRequest, SyncRequest, TxMessage, ValidatorNotice, Votes,
 };

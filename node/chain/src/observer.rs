@@ -25,7 +25,7 @@ use super::driver::Ended;
 use super::handle::LedgerHandle;
 use super::hub_sync::HubSync;
 use super::peers::Peers;
-use super::wire::{Announcement, BLOCKS_PER_ANSWER, GetBlocks};
+use super::wire::{Announced, Announcement, BLOCKS_PER_ANSWER, GetBlocks};
 use super::{snapshot_trust, validator_set_proof};
 
 /// Capacity of the queue of announcements and fetched blocks. Dropped items are fetched again.
@@ -126,10 +126,11 @@ impl ObserverDriver {
     }
 
     fn on_announcement(&mut self, from: NodeId, announcement: Announcement) -> Vec<ObserverAction> {
-        let header = announcement
-            .block
-            .as_ref()
-            .map_or(&announcement.header, |block| &block.header);
+        let Announcement {
+            content,
+            certificate,
+        } = announcement;
+        let header = content.header();
         if self.ledger.trust().contradicts_checkpoint(header) {
             tracing::debug!(%from, height = %header.height, "block refused: it contradicts a checkpoint or recovery");
             return Vec::new();
@@ -138,16 +139,12 @@ impl ObserverDriver {
         if self.block_sources().is_some() || !self.is_current_round(header.round) {
             return Vec::new();
         }
-        match announcement.block {
-            Some(block) => self
-                .observer
-                .on_block(now(), from, block, announcement.certificate),
-            None => self.observer.on_announcement(
-                now(),
-                from,
-                announcement.header,
-                announcement.certificate,
-            ),
+        match content {
+            Announced::Block(block) => self.observer.on_block(now(), from, block, certificate),
+            Announced::Header(header) => {
+                self.observer
+                    .on_announcement(now(), from, header, certificate)
+            }
         }
     }
 

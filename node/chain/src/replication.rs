@@ -25,7 +25,9 @@ use crate::halt::HaltState;
 use crate::reader::{FinalBlockTip, LedgerReader};
 use crate::role::ConsensusRole;
 use crate::transactions::Transactions;
-use crate::wire::{ANNOUNCED_BLOCK_BYTES_MAX, ANNOUNCED_BLOCK_TRANSACTIONS_MAX, Announcement};
+use crate::wire::{
+    ANNOUNCED_BLOCK_BYTES_MAX, ANNOUNCED_BLOCK_TRANSACTIONS_MAX, Announced, Announcement,
+};
 
 /// Passes final blocks and halts on to the rest of the node and to its peers.
 #[derive(Clone)]
@@ -189,10 +191,14 @@ impl Replication {
     fn announce(&self, stored: &StoredBlock) {
         let is_short = stored.block.transactions.len() <= ANNOUNCED_BLOCK_TRANSACTIONS_MAX;
         let is_small = is_short && encode(&stored.block).len() <= ANNOUNCED_BLOCK_BYTES_MAX;
+        let content = if is_small {
+            Announced::Block(stored.block.clone())
+        } else {
+            Announced::Header(stored.block.header)
+        };
         let announcement = Announcement {
-            header: stored.block.header,
+            content,
             certificate: stored.certificate.clone(),
-            block: is_small.then(|| stored.block.clone()),
         };
         // Publishing fails without subscribers or when the queue is full. Observers fetch the
         // blocks they miss.

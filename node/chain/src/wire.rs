@@ -36,11 +36,26 @@ pub(crate) const BATCH_TRANSACTIONS_MAX: usize = 256;
 /// Announces a final block on the gossip topic `block`.
 #[derive(Clone, Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize)]
 pub struct Announcement {
-    pub header: Header,
+    pub content: Announced,
     /// The proof of finality.
     pub certificate: Certificate,
-    /// The full block, if it is small enough.
-    pub block: Option<Block>,
+}
+
+/// The part of a block that an announcement carries.
+#[derive(Clone, Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize)]
+pub enum Announced {
+    /// The header of a large block. The receiver fetches the rest.
+    Header(Header),
+    Block(Block),
+}
+
+impl Announced {
+    pub const fn header(&self) -> &Header {
+        match self {
+            Self::Header(header) => header,
+            Self::Block(block) => &block.header,
+        }
+    }
 }
 
 /// The service time of a snapshot's parts. A peer may scan its whole state first, and a late chunk

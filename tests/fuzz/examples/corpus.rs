@@ -322,9 +322,8 @@ fn messages() -> Vec<Input> {
     let world = &CERTIFIED.world;
     let certified = &*CERTIFIED;
     let announcement = ledger::Announcement {
-        header: certified.block.header,
+        content: ledger::Announced::Block(certified.block.clone()),
         certificate: certified.certificate.clone(),
-        block: Some(certified.block.clone()),
     };
     let blocks = Ok::<_, ledger::Pruned>(vec![(
         certified.block.clone(),

@@ -5,7 +5,7 @@ use std::time::Duration;
 use anyhow::{Context, Result, bail};
 use libp2p::Multiaddr;
 use libp2p::identity::Keypair;
-use mesh30k_chain::{Announcement, SyncRequest, TxMessage};
+use mesh30k_chain::{Announced, Announcement, SyncRequest, TxMessage};
 use mesh30k_consensus::group::{GroupId, StoreId};
 use mesh30k_consensus::raft::RaftConfig;
 use mesh30k_ledger::codec::encode;
@@ -252,9 +252,8 @@ pub(crate) async fn gossip(aim: &AttackTarget) -> Result<u64> {
             let key = new_key();
             block.transactions = vec![payment(&aim.genesis.context(), key.public(), 0, &key)];
             let junk = Announcement {
-                header: block.header,
+                content: Announced::Block(block),
                 certificate,
-                block: Some(block),
             };
             sent += u64::from(peer.publish("block", encode(&junk)).await);
         }
