@@ -134,7 +134,6 @@ impl Timing {
     /// within seconds.
     pub fn private() -> Self {
         Self {
-            ping_interval: Duration::from_secs(30),
             redial_max: Duration::from_secs(1),
             ..Self::default()
         }
