@@ -10,6 +10,7 @@ mod pruning;
 mod recovery;
 mod set_changes;
 mod sign_log;
+mod undo;
 
 use std::sync::atomic::AtomicI64;
 use std::sync::{Arc, OnceLock};
@@ -35,6 +36,7 @@ use crate::restart::{SignedRestart, SignedStatement};
 use crate::state_cache::{RECORDS_BYTES, StateCache};
 use index::{history_place, index_entries};
 use set_changes::put_set_change;
+use undo::Undo;
 
 const BLOCK_PREFIX: u8 = b'b';
 const TRANSACTION_PREFIX: u8 = b't';
@@ -95,9 +97,8 @@ pub struct FinalBlock<'a> {
 pub struct LedgerStore {
     kv: Arc<dyn KvStore>,
     commit: Arc<RwLock<()>>,
-    /// While a block is being written, the previous values of the keys that it changes. Lock it
-    /// after `commit`.
-    undo: Arc<RwLock<Option<Arc<ChangeSet>>>>,
+    /// A writer uses it only while it holds `commit`.
+    undo: Arc<Undo>,
     cache: Arc<StateCache>,
     retention_ms: Option<u64>,
     retained_blocks_min: u64,
@@ -174,8 +175,8 @@ impl LedgerStore {
             }
         }
         let _writing = self.commit.write();
-        let _no_readers = self.undo.write();
-        self.cache.replace(changes, || self.kv.write(&batch))
+        self.undo
+            .without_readers(|| self.cache.replace(changes, || self.kv.write(&batch)))
     }
 
     /// Atomically replaces the genesis state with an imported state and its validator-set changes.
@@ -193,8 +194,8 @@ impl LedgerStore {
             put_set_change(&mut batch, handover);
         }
         let _writing = self.commit.write();
-        let _no_readers = self.undo.write();
-        self.cache.replace(changes, || self.kv.write(&batch))
+        self.undo
+            .without_readers(|| self.cache.replace(changes, || self.kv.write(&batch)))
     }
 
     fn delete_state(&self, batch: &mut WriteBatch) -> Result<(), StoreError> {
@@ -250,9 +251,9 @@ impl LedgerStore {
         }
         let _writing = self.commit.write();
         let previous = self.values_before(block.changes)?;
-        *self.undo.write() = Some(Arc::new(previous));
+        self.undo.set(Some(Arc::new(previous)));
         let written = self.cache.change(block.changes, || self.kv.write(&batch));
-        *self.undo.write() = None;
+        self.undo.set(None);
         written
     }
 
@@ -271,16 +272,17 @@ impl LedgerStore {
         Ok(changes.keys().cloned().zip(values).collect())
     }
 
-    /// Runs `read` on the state at one final block. It does not wait for the commit of the next
-    /// block, which hangs if the disk does.
+    /// Runs `read` on the state at one final block. It waits neither for the commit of the next
+    /// block nor for another reader, either of which may hang with the disk.
     pub fn read<T>(&self, read: impl FnOnce(&dyn StateRead) -> T) -> T {
-        let undo = self.undo.read();
-        let Some(previous) = &*undo else {
-            return read(self);
-        };
-        let mut state = Overlay::new(self.clone());
-        state.push(Arc::clone(previous));
-        read(&state)
+        self.undo.read(|previous| {
+            let Some(previous) = previous else {
+                return read(self);
+            };
+            let mut state = Overlay::new(self.clone());
+            state.push(Arc::clone(previous));
+            read(&state)
+        })
     }
 
     /// Returns the validator-set change made by the last block of an epoch.
@@ -416,8 +418,8 @@ impl LedgerStore {
             batch.put(Table::Misc, RESTART_KEY.to_vec(), encode(order));
         }
         let _writing = self.commit.write();
-        let _no_readers = self.undo.write();
-        self.cache.change(changes, || self.kv.write(&batch))
+        self.undo
+            .without_readers(|| self.cache.change(changes, || self.kv.write(&batch)))
     }
 
     /// Returns the restart command most recently applied on this node.

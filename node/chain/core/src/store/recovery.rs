@@ -74,8 +74,8 @@ impl LedgerStore {
         batch.delete(Table::Misc, super::FENCE_KEY.to_vec());
         batch.delete(Table::Misc, POSITION_KEY.to_vec());
         let _writing = self.commit.write();
-        let _no_readers = self.undo.write();
-        self.cache.change(&all, || self.kv.write(&batch))
+        self.undo
+            .without_readers(|| self.cache.change(&all, || self.kv.write(&batch)))
     }
 
     /// Calls `done` once all earlier writes are on disk.
