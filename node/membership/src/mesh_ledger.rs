@@ -1,16 +1,75 @@
 //! The ledger interface that the mesh service uses. It is a trait so that the service can be tested
 //! without a chain.
 
+use std::collections::BTreeMap;
+
 use mesh30k_chain::{FinalBlockTip, LedgerHandle, SubmitError};
 use mesh30k_ledger::features::freeze::{FreezeBar, FreezeRecord};
 use mesh30k_ledger::features::policy::Policy;
 use mesh30k_ledger::operators::Operators;
 use mesh30k_ledger::query;
 use mesh30k_ledger::signing::ChainContext;
-use mesh30k_ledger::state::StateError;
+use mesh30k_ledger::state::{StateError, StateRead};
 use mesh30k_ledger::transaction::SignedTransaction;
-use mesh30k_ledger::types::{AccountId, NodeId, Scope, TimeMs, TxId};
+use mesh30k_ledger::types::{AccountId, NodeId, Scope, SectorId, TimeMs, TxId};
 use tokio::sync::watch;
+
+/// The ledger's freezes and safety policy, and the rules for new commands, all at one block.
+pub struct SafetyState {
+    pub freezes: Vec<FreezeRecord>,
+    pub policy: Policy,
+    pub rules: CommandRules,
+}
+
+/// Everything that decides whether a freeze or thaw is valid.
+pub struct CommandRules {
+    pub operators: Operators,
+    /// The bars that voted thaws have left.
+    pub bars: Vec<FreezeBar>,
+    /// The lowest nonce of the next command, for each scope that has had one.
+    pub next_nonces: BTreeMap<Scope, u64>,
+}
+
+impl SafetyState {
+    pub(crate) fn read(state: &dyn StateRead) -> Result<Self, StateError> {
+        Ok(Self {
+            freezes: query::freezes(state)?,
+            policy: query::policy(state)?,
+            rules: CommandRules {
+                operators: query::operators(state)?,
+                bars: query::freeze_bars(state)?,
+                next_nonces: next_nonces(state)?,
+            },
+        })
+    }
+}
+
+impl CommandRules {
+    pub(crate) fn next_nonce(&self, scope: Scope) -> u64 {
+        self.next_nonces.get(&scope).copied().unwrap_or(0)
+    }
+}
+
+fn next_nonces(state: &dyn StateRead) -> Result<BTreeMap<Scope, u64>, StateError> {
+    // The keys of all scopes' accounts are equal up to the kind of scope.
+    let global = query::account_key(&AccountId::of_scope(Scope::Global));
+    let sector = query::account_key(&AccountId::of_scope(Scope::Sector(SectorId(0))));
+    let prefix: Vec<u8> = global
+        .into_iter()
+        .zip(sector)
+        .map_while(|(left, right)| (left == right).then_some(left))
+        .collect();
+
+    let mut nonces = BTreeMap::new();
+    for (key, _) in state.scan(&prefix, &[], usize::MAX)? {
+        if let Some(account) = key.last_chunk().copied().map(AccountId)
+            && let Some(scope) = account.scope()
+        {
+            nonces.insert(scope, query::next_nonce(state, &account)?);
+        }
+    }
+    Ok(nonces)
+}
 
 /// The ledger operations that the mesh service needs. All reads are at the last final block.
 pub trait MeshLedger: Send + Sync + 'static {
@@ -25,17 +84,8 @@ pub trait MeshLedger: Send + Sync + 'static {
     /// Returns the operators, who may freeze and thaw.
     fn operators(&self) -> Result<Operators, StateError>;
 
-    /// Returns the active freezes.
-    fn freezes(&self) -> Result<Vec<FreezeRecord>, StateError>;
-
-    /// Returns the bars that voted thaws have left.
-    fn freeze_bars(&self) -> Result<Vec<FreezeBar>, StateError>;
-
-    /// Returns the safety policy.
-    fn policy(&self) -> Result<Policy, StateError>;
-
-    /// Returns the lowest nonce of the operators' next command for `scope`.
-    fn next_command_nonce(&self, scope: Scope) -> Result<u64, StateError>;
+    /// Blocks on disk I/O.
+    fn safety_state(&self) -> Result<SafetyState, StateError>;
 
     /// Keeps the commands that wait for a block across a restart. Blocks on disk I/O.
     fn save_commands(&self, commands: &[SignedTransaction]) -> Result<(), StateError>;
@@ -70,21 +120,10 @@ impl MeshLedger for LedgerHandle {
         self.reader().obeyed_operators()
     }
 
-    fn freezes(&self) -> Result<Vec<FreezeRecord>, StateError> {
-        self.reader().read(|state| query::freezes(state))
-    }
-
-    fn freeze_bars(&self) -> Result<Vec<FreezeBar>, StateError> {
-        self.reader().read(|state| query::freeze_bars(state))
-    }
-
-    fn policy(&self) -> Result<Policy, StateError> {
-        self.reader().read(|state| query::policy(state))
-    }
-
-    fn next_command_nonce(&self, scope: Scope) -> Result<u64, StateError> {
-        self.reader()
-            .read(|state| query::next_nonce(state, &AccountId::of_scope(scope)))
+    fn safety_state(&self) -> Result<SafetyState, StateError> {
+        let mut safety = self.reader().read(SafetyState::read)?;
+        safety.rules.operators = self.reader().without_refused(safety.rules.operators)?;
+        Ok(safety)
     }
 
     fn save_commands(&self, commands: &[SignedTransaction]) -> Result<(), StateError> {

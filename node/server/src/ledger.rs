@@ -220,7 +220,10 @@ pub(super) fn account_row(state: &ApiState, id: &AccountId) -> Result<AccountRow
     let (account, pending_nonce) = if let Some(scope) = id.scope() {
         let nonce = state.member()?.mesh.freezes().pending_nonce(scope);
         let nonce = nonce.map_err(|error| ApiError::internal(&error))?;
-        (account.unwrap_or_default(), nonce)
+        let account = account.unwrap_or_default();
+        // The freezes follow the ledger with a short delay.
+        let nonce = nonce.max(account.nonce);
+        (account, nonce)
     } else {
         let account = account.ok_or_else(|| no_account(id, tip.height))?;
         let nonce = state

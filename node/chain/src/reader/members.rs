@@ -19,7 +19,11 @@ impl LedgerReader {
     /// Returns the operators whose commands this node obeys. They are those on the ledger, without
     /// the [refused members](Self::refused_members).
     pub fn obeyed_operators(&self) -> Result<Operators, StateError> {
-        let mut operators = self.read(query::operators)?;
+        self.without_refused(self.read(query::operators)?)
+    }
+
+    /// Removes the keys of the [refused members](Self::refused_members) from `operators`.
+    pub fn without_refused(&self, mut operators: Operators) -> Result<Operators, StateError> {
         for member in self.refused_members()? {
             operators.keys.retain(|key| *key != member.account_key);
         }

@@ -6,8 +6,11 @@
 //!
 //! Every node holds a command until the ledger has used its nonce. Meanwhile it saves the command,
 //! submits it and gossips it again, so the command does not depend on the node that first had it.
+//!
+//! The disk may hang. A command is therefore checked against a copy of the ledger's rules in
+//! memory, and nothing touches the disk while it holds the lock on that state.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -32,7 +35,7 @@ use tokio_util::sync::CancellationToken;
 
 use crate::control::MeshTransport;
 use crate::event_log::EventLog;
-use crate::mesh_ledger::MeshLedger;
+use crate::mesh_ledger::{CommandRules, MeshLedger, SafetyState};
 
 /// Maximum interval between reconciliations with the ledger, even if no freeze is about to expire.
 const POLL_INTERVAL: Duration = Duration::from_secs(5);
@@ -74,6 +77,8 @@ struct Held {
 
 #[derive(Default)]
 struct FreezeState {
+    /// `None` until the ledger has been read.
+    rules: Option<CommandRules>,
     active: ActiveFreezes,
     held: BTreeMap<TxId, Held>,
     policy: Arc<Policy>,
@@ -84,6 +89,19 @@ struct FreezeState {
     /// The freezes that were active when the last view was published.
     published: Vec<FreezeRecord>,
     version: u64,
+}
+
+impl FreezeState {
+    fn rules(&self) -> Result<&CommandRules, StateError> {
+        self.rules.as_ref().ok_or_else(|| {
+            StateError::Storage("the operators are unreadable; check this node's disk".to_owned())
+        })
+    }
+
+    fn free_nonce(&self, scope: Scope) -> Result<u64, StateError> {
+        let next_nonce = self.rules()?.next_nonce(scope);
+        Ok(self.active.free_nonce(scope, next_nonce))
+    }
 }
 
 struct Inner {
@@ -111,16 +129,16 @@ impl FreezeHandle {
         }))
     }
 
-    /// Applies a client's command locally, gossips it and submits it to the ledger. This writes
-    /// nothing to disk.
+    /// Applies a client's command locally, gossips it and submits it to the ledger. Only the
+    /// last step reads the disk.
     ///
     /// # Errors
     /// Returns [`FreezeError`], and the command then has no effect.
     pub fn submit(&self, signed: SignedTransaction) -> Result<TxId, FreezeError> {
-        let order = self.verify(&signed)?;
+        let mut orders = self.0.orders.lock();
+        let order = self.verify(orders.rules()?, &signed)?;
         let id = order.id;
 
-        let mut orders = self.0.orders.lock();
         // Anyone can add signatures to a pending command. Peers would blame this node for
         // gossiping each of those copies.
         if orders.held.contains_key(&id) {
@@ -128,7 +146,7 @@ impl FreezeHandle {
         }
 
         let found = order.nonce;
-        let expected = self.free_nonce(&orders, order.scope)?;
+        let expected = orders.free_nonce(order.scope)?;
         // A thaw that skipped nonces could end a freeze that its signers have not seen.
         let highest = match order.until {
             Some(_) => highest_command_nonce(expected, self.0.post.now().to_ms()),
@@ -150,22 +168,7 @@ impl FreezeHandle {
 
     /// Returns the lowest nonce that [`Self::submit`] accepts for `scope`.
     pub fn pending_nonce(&self, scope: Scope) -> Result<u64, StateError> {
-        self.free_nonce(&self.0.orders.lock(), scope)
-    }
-
-    fn free_nonce(&self, orders: &FreezeState, scope: Scope) -> Result<u64, StateError> {
-        let next_nonce = self.0.ledger.next_command_nonce(scope)?;
-        Ok(orders.active.free_nonce(scope, next_nonce))
-    }
-
-    /// Returns the ledger's next nonce for each scope that has a pending command.
-    fn next_nonces(&self) -> Result<BTreeMap<Scope, u64>, StateError> {
-        let view = self.view();
-        let scopes: BTreeSet<Scope> = view.active().commands().map(|it| it.scope).collect();
-        scopes
-            .into_iter()
-            .map(|scope| Ok((scope, self.0.ledger.next_command_nonce(scope)?)))
-            .collect()
+        self.0.orders.lock().free_nonce(scope)
     }
 
     fn gossip(&self, signed: &SignedTransaction) {
@@ -208,6 +211,8 @@ impl FreezeHandle {
 
     /// Loads the recorded freezes, and the commands that were pending when the node stopped.
     pub(super) fn restore(&self) {
+        // The saved commands are checked against the ledger's rules.
+        self.refresh();
         match self.0.ledger.saved_commands() {
             Ok(saved) => {
                 for signed in saved {
@@ -263,12 +268,15 @@ impl FreezeHandle {
         *self.0.sink.lock() = Some(sink);
     }
 
-    fn verify(&self, signed: &SignedTransaction) -> Result<FreezeCommand, FreezeError> {
-        let ledger = &self.0.ledger;
+    fn verify(
+        &self,
+        rules: &CommandRules,
+        signed: &SignedTransaction,
+    ) -> Result<FreezeCommand, FreezeError> {
         let now = self.0.post.now().to_ms();
-        let order = verify_freeze_command(signed, &ledger.operators()?, &ledger.context(), now)?;
+        let order = verify_freeze_command(signed, &rules.operators, &self.0.ledger.context(), now)?;
         if order.until.is_some() {
-            for bar in ledger.freeze_bars()? {
+            for bar in &rules.bars {
                 bar.check(order.scope, now)?;
             }
         }
@@ -278,9 +286,10 @@ impl FreezeHandle {
     /// Applies a command unless it is a replay. Its nonce may be ahead, since this node may be
     /// behind.
     fn apply_command(&self, signed: SignedTransaction) -> Result<Merged, FreezeError> {
-        let order = self.verify(&signed)?;
         let mut orders = self.0.orders.lock();
-        if order.nonce < self.0.ledger.next_command_nonce(order.scope)? {
+        let rules = orders.rules()?;
+        let order = self.verify(rules, &signed)?;
+        if order.nonce < rules.next_nonce(order.scope) {
             return Ok(Merged::Known);
         }
         Ok(self.merge(&mut orders, order, signed))
@@ -321,22 +330,20 @@ impl FreezeHandle {
     fn reconcile(&self) -> Result<(), StateError> {
         let ledger = &self.0.ledger;
         let tip = *ledger.finals().borrow();
-        // Read the nonces first, so that the freezes reflect every command that is dropped below.
-        let next_nonces = self.next_nonces()?;
-        let mut active = ledger.freezes()?;
-        let policy = ledger.policy()?;
+        let SafetyState {
+            mut freezes,
+            policy,
+            rules,
+        } = ledger.safety_state()?;
+
         let now = self.0.post.now();
         let mut orders = self.0.orders.lock();
-        orders.active.drop_settled(&next_nonces, now);
-        if !orders.held.is_empty() {
-            // Read under the lock, so that no command is judged by operators older than those who
-            // admitted it.
-            orders
-                .active
-                .drop_overruled(&ledger.operators()?, &ledger.freeze_bars()?);
-        }
-        active.retain(|freeze| !orders.active.is_provisionally_thawed(freeze, tip.time, now));
-        orders.active.on_ledger(tip.height, active);
+        orders.active.drop_settled(&rules.next_nonces, now);
+        orders.active.drop_overruled(&rules.operators, &rules.bars);
+        orders.rules = Some(rules);
+        freezes.retain(|freeze| !orders.active.is_provisionally_thawed(freeze, tip.time, now));
+        orders.active.on_ledger(tip.height, freezes);
+
         let has_new_policy = *orders.policy != policy;
         if has_new_policy {
             log_policy(self.0.post.journal(), &orders.policy, &policy);

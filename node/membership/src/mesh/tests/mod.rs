@@ -539,6 +539,33 @@ async fn freeze_applies_on_receipt_and_thaw_reaches_all_nodes() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn gossiped_freeze_applies_while_ledger_reads_hang() {
+    let world = World::new(3, 3);
+    let scope = Scope::Sector(SECTOR);
+    let reason = "drill".to_owned();
+    let freeze = Operation::Freeze(Freeze {
+        scope,
+        reason: reason.clone(),
+        until: TimeMs(mesh30k_runtime::clock::wall_ms() + 3_600_000),
+    });
+    let old = world.signed(freeze.clone(), 0);
+    let new = world.signed(freeze, 2);
+    world.record(old.clone());
+    world.record(world.signed(Operation::Thaw(Thaw { scope, reason }), 1));
+    let nodes = world.start().await;
+    let mesh = nodes[0].handle();
+
+    let frozen_after = world.with_hanging_disk(|| {
+        [old, new].map(|signed| {
+            let _ = mesh.freezes().on_gossip(&signed.to_bytes());
+            mesh.freezes().view().covers(scope, mesh.now())
+        })
+    });
+
+    assert_eq!(frozen_after, [false, true]);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn unknown_version_messages_are_rate_limited() {
     let nodes = World::new(5, HOSTS).start().await;
     let asker = nodes[4].handle().post().control();

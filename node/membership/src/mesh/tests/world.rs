@@ -11,8 +11,6 @@ use mesh30k_consensus::raft::{Group, GroupSet, GroupSetConfig, accept_any_peer};
 use mesh30k_consensus::storage::{FlushMode, MemDisk};
 use mesh30k_ledger::block::Block;
 use mesh30k_ledger::execute::execute;
-use mesh30k_ledger::features::freeze::{FreezeBar, FreezeRecord};
-use mesh30k_ledger::features::policy::Policy;
 use mesh30k_ledger::features::topology::{AgentRegistration, NodeRegistration, SectorDigests};
 use mesh30k_ledger::finality::{Header, Validator, ValidatorSet};
 use mesh30k_ledger::genesis::{Genesis, GenesisAccount, GenesisNode, GenesisPools};
@@ -28,7 +26,7 @@ use mesh30k_ledger::state::{MemoryState, StateError};
 use mesh30k_ledger::transaction::{SignedTransaction, Transaction};
 use mesh30k_ledger::types::{
     AccountId, AgentClass, AgentId, Capabilities, ChainId, Epoch, Hash, NodeId, PERIOD_MS, Region,
-    Round, Scope, SectorId, TimeMs, TxId, Uftns, period_of,
+    Round, SectorId, TimeMs, TxId, Uftns, period_of,
 };
 use mesh30k_membership_core::heartbeat::AgentReport;
 use mesh30k_p2p::{Config, Control, Event, Events, TransportKind, keypair_from_seed, spawn};
@@ -44,7 +42,7 @@ use tokio::task::JoinHandle;
 
 use super::until::until;
 use crate::mesh::{AgentReports, MeshHandle, MeshParts, MeshService};
-use crate::mesh_ledger::MeshLedger;
+use crate::mesh_ledger::{MeshLedger, SafetyState};
 
 /// Number of agents per host.
 pub(super) const AGENTS_EACH: usize = 3;
@@ -147,17 +145,8 @@ impl MeshLedger for TestLedger {
     fn operators(&self) -> Result<Operators, StateError> {
         self.read(|state| query::operators(state))
     }
-    fn freezes(&self) -> Result<Vec<FreezeRecord>, StateError> {
-        self.read(|state| query::freezes(state))
-    }
-    fn freeze_bars(&self) -> Result<Vec<FreezeBar>, StateError> {
-        self.read(|state| query::freeze_bars(state))
-    }
-    fn policy(&self) -> Result<Policy, StateError> {
-        self.read(|state| query::policy(state))
-    }
-    fn next_command_nonce(&self, scope: Scope) -> Result<u64, StateError> {
-        self.read(|state| query::next_nonce(state, &AccountId::of_scope(scope)))
+    fn safety_state(&self) -> Result<SafetyState, StateError> {
+        self.read(|state| SafetyState::read(state))
     }
     fn save_commands(&self, _: &[SignedTransaction]) -> Result<(), StateError> {
         Ok(())
@@ -231,6 +220,16 @@ impl World {
             Uftns::ftns(1),
             op,
         )
+    }
+
+    /// Executes a transaction in its own block.
+    pub(super) fn record(&self, signed: SignedTransaction) {
+        self.ledger.execute(vec![signed]);
+    }
+
+    /// Runs `work` while every read of the ledger hangs.
+    pub(super) fn with_hanging_disk<T>(&self, work: impl FnOnce() -> T) -> T {
+        self.ledger.read(|_| work())
     }
 
     /// Signs `op` with the operator's account.
