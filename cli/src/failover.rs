@@ -1,12 +1,14 @@
-//! Liveness checks and failover when choosing a node. They avoid waiting for the 30 s request
-//! timeout on a suspended or hung node.
+//! Liveness checks and failover when choosing a node.
+//!
+//! A busy node and a suspended one look the same at first. A short timeout therefore only selects
+//! another node or prints a note. A command fails only after the timeout of an ordinary request.
 
 use std::thread;
 use std::time::Duration;
 
 use mesh30k_api::problem::STARTING;
 use mesh30k_api::routes;
-use mesh30k_client::{ApiClient, ClientError, Liveness};
+use mesh30k_client::{ApiClient, ClientError, Liveness, REQUEST_TIMEOUT};
 use mesh30k_config::running::RunningTestnet;
 use mesh30k_ledger::types::SpanMs;
 use mesh30k_runtime::clock::monotonic;
@@ -15,8 +17,8 @@ use crate::output::note;
 
 /// Probe timeout for a local testnet node, before failing over to the next node.
 const FAILOVER_AFTER: Duration = Duration::from_millis(500);
-/// Probe timeout when there is no other node to fail over to.
-const GIVE_UP_AFTER: Duration = Duration::from_secs(3);
+/// Time after which a command says that it is waiting for its node.
+const NOTE_AFTER: Duration = Duration::from_secs(3);
 /// How long a command waits for a node that is starting.
 const START_MAX: SpanMs = SpanMs(60_000);
 const START_POLL: Duration = Duration::from_millis(200);
@@ -26,7 +28,7 @@ const START_POLL: Duration = Duration::from_millis(200);
 #[error(
     "the node at {0} did not answer within {seconds} s; it may be suspended or overloaded. Resume \
      or restart it, or choose another node with --api",
-    seconds = GIVE_UP_AFTER.as_secs()
+    seconds = REQUEST_TIMEOUT.as_secs()
 )]
 pub(crate) struct UnresponsiveError(String);
 
@@ -34,7 +36,16 @@ pub(crate) struct UnresponsiveError(String);
 /// because the first request will report it immediately.
 pub(crate) fn responsive(base: &str) -> Result<ApiClient, UnresponsiveError> {
     let client = ApiClient::new(base);
-    match client.probe(GIVE_UP_AFTER) {
+    if client.probe(NOTE_AFTER) != Liveness::Unresponsive {
+        return Ok(client);
+    }
+
+    note(format_args!(
+        "The node at {} has not answered yet; waiting up to {} s for it.",
+        client.base(),
+        REQUEST_TIMEOUT.as_secs()
+    ));
+    match client.probe(REQUEST_TIMEOUT.saturating_sub(NOTE_AFTER)) {
         Liveness::Up | Liveness::Down => Ok(client),
         Liveness::Unresponsive => Err(UnresponsiveError(client.base().to_owned())),
     }
@@ -88,19 +99,31 @@ mod tests {
 
     use super::*;
 
+    fn answer_all(listener: &TcpListener) {
+        for mut stream in listener.incoming().flatten() {
+            let _ = stream.read(&mut [0; 1_024]);
+            let _ = stream
+                .write_all(b"HTTP/1.1 200 OK\r\nContent-Length: 0\r\nConnection: close\r\n\r\n");
+        }
+    }
+
+    #[test]
+    fn waits_for_a_busy_node() {
+        let busy = TcpListener::bind("127.0.0.1:0").unwrap();
+        let api = format!("http://{}", busy.local_addr().unwrap());
+        std::thread::spawn(move || {
+            let _unanswered = busy.accept();
+            answer_all(&busy);
+        });
+        assert!(responsive(&api).is_ok());
+    }
+
     #[test]
     fn fails_over_past_closed_and_suspended_nodes() {
         let [suspended, healthy] = [(); 2].map(|()| TcpListener::bind("127.0.0.1:0").unwrap());
         let [suspended_api, healthy_api] = [&suspended, &healthy]
             .map(|listener| format!("http://{}", listener.local_addr().unwrap()));
-        std::thread::spawn(move || {
-            for mut stream in healthy.incoming().flatten() {
-                let _ = stream.read(&mut [0; 1_024]);
-                let _ = stream.write_all(
-                    b"HTTP/1.1 200 OK\r\nContent-Length: 0\r\nConnection: close\r\n\r\n",
-                );
-            }
-        });
+        std::thread::spawn(move || answer_all(&healthy));
         let closed = "http://127.0.0.1:1";
         let chosen = |apis: &[&str]| {
             let node = |api: &&str| RunningNode {

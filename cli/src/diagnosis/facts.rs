@@ -4,7 +4,6 @@
 use std::io::ErrorKind;
 use std::net::{SocketAddr, TcpListener};
 use std::path::{Path, PathBuf};
-use std::time::Duration;
 
 use anyhow::{Context as _, Result};
 use mesh30k_api::status::Status;
@@ -17,8 +16,6 @@ use mesh30k_ledger::types::{AccountId, ChainId};
 use mesh30k_membership::probe::{Probe, probe_all, socket_of};
 use mesh30k_runtime::disk::DiskLimits;
 
-/// Timeout for requests to the local node.
-const ANSWER_TIMEOUT: Duration = Duration::from_secs(5);
 /// Proxy environment variables, in the order in which `ureq` reads them.
 const PROXY_VARIABLES: [&str; 6] = [
     "ALL_PROXY",
@@ -221,7 +218,7 @@ impl Port {
 
 /// Returns an API client for the node with this configuration.
 pub(crate) fn client(config: &Config) -> ApiClient {
-    ApiClient::with_timeout(&config.api.listen.to_string(), ANSWER_TIMEOUT)
+    ApiClient::new(&config.api.listen.to_string())
 }
 
 /// Returns the name of the first proxy environment variable that is set. The value is not returned,

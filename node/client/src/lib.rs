@@ -71,7 +71,7 @@ pub use self::server_user::check_token_recipient;
 use self::via::Via;
 
 /// Default request timeout.
-const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
+pub const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
 /// Maximum idle time of a connection that is reused. The node closes idle connections after a
 /// minute.
 const REUSE_MAX: Duration = Duration::from_secs(15);

@@ -12,7 +12,7 @@ use std::{env, fs, thread};
 
 use anyhow::{Context as _, Result, bail, ensure};
 use clap::{Args, ValueEnum};
-use mesh30k_client::{ApiClient, Liveness};
+use mesh30k_client::{ApiClient, Liveness, REQUEST_TIMEOUT};
 use mesh30k_config::Layers;
 use mesh30k_runtime::clock::monotonic;
 use rustix::process::{Pid, Signal, geteuid, kill_process};
@@ -32,7 +32,6 @@ use crate::render::Output;
 /// Time for a node to stop, or for the service's node to answer.
 const WAIT_MS: u64 = 60_000;
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
-const PROBE_TIMEOUT: Duration = Duration::from_secs(2);
 /// The variables that the service gets from this process.
 const VARIABLES: [&str; 3] = ["HOME", "PATH", "XDG_DATA_HOME"];
 
@@ -228,7 +227,7 @@ fn start(manager: &Manager, folder: &NodeDir) -> Result<()> {
 
 fn wait_for_node(manager: &Manager, folder: &NodeDir, client: &ApiClient) -> Result<()> {
     let is_up = wait_until(|| {
-        is_serving(manager, folder) && matches!(client.probe(PROBE_TIMEOUT), Liveness::Up)
+        is_serving(manager, folder) && matches!(client.probe(REQUEST_TIMEOUT), Liveness::Up)
     });
     let seconds = WAIT_MS / 1_000;
     let logs = manager.log_command();

@@ -1,6 +1,7 @@
 //! Event commands do not wait for a node that is suspended with SIGSTOP.
 
 use std::fs;
+use std::net::TcpListener;
 use std::time::Duration;
 
 use mesh30k_config::datadir;
@@ -22,6 +23,21 @@ fn events_continue_without_first_node() {
 #[test]
 fn events_continue_without_another_node() {
     run_events_while_suspended(4);
+}
+
+/// The kernel accepts connections for a suspended process, as it does for this listener.
+#[test]
+fn command_gives_up_on_a_suspended_node() {
+    let home = tempfile::tempdir().unwrap();
+    let suspended = TcpListener::bind("127.0.0.1:0").unwrap();
+    let api = format!("http://{}", suspended.local_addr().unwrap());
+
+    let answer = Shell::new(home.path()).run(&["event", "cascade", "--api", &api]);
+
+    assert!(
+        answer.code == Some(3) && unwrapped(&answer.stderr).contains("did not answer within 30 s"),
+        "{answer:?}"
+    );
 }
 
 /// Each case needs a new mesh. A node that was suspended and resumed is predicted to be slow for a
@@ -64,11 +80,6 @@ fn run_events_while_suspended(number: u32) -> Duration {
         );
         slowest = slowest.max(started.elapsed());
     }
-    let answer = shell.run(&["event", "cascade", "--api", &mesh.node(number).api_url()]);
-    assert!(
-        answer.code == Some(3) && answer.stderr.contains("did not answer within 3 s"),
-        "{answer:?}"
-    );
     kill_process(pid, Signal::CONT).unwrap();
     slowest
 }
