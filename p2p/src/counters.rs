@@ -99,6 +99,8 @@ counters! {
         /// Number of writes to sockets. On an idle connection, each costs a packet and its
         /// acknowledgement.
         wire_writes,
+        /// Number of times that a peer has connected and was accepted.
+        peers_connected,
         /// Number of peers disconnected because their connection was no longer needed.
         idle_closed,
         /// Number of peers disconnected for being on another chain.

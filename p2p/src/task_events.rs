@@ -313,6 +313,7 @@ impl Task {
             && let Some(info) = self.table.info(&peer, self.redial.is_reserved(&peer))
         {
             self.hub.directory.set_up(info);
+            self.count().peers_connected.one();
             self.tell(Event::PeerUp { peer });
         }
     }

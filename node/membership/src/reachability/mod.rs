@@ -65,8 +65,8 @@ const ASK_SOON: Duration = Duration::from_millis(250);
 const ASK_AGAIN: Duration = Duration::from_secs(4);
 /// Interval while the result is stable.
 const ASK_EVERY: Duration = Duration::from_secs(60);
-/// Interval for an ordinary node whose result is stable. A new address breaks its connections,
-/// which causes a check.
+/// Interval for an ordinary node or a member whose result is stable. A new address breaks its
+/// connections, which causes a check.
 const ASK_SELDOM: Duration = Duration::from_secs(600);
 
 /// Watches the latest dial-back result. It is `None` until a validator has answered.

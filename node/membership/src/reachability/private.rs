@@ -21,7 +21,7 @@ use super::interfaces::{
 };
 use super::port_mapping::{PortMapping, external_ip};
 use super::wire::{DialBackRequest, DialBackResponse};
-use super::{ASK_AGAIN, ASK_EVERY, ASK_SOON, DialBackClient, Reachability, WITNESSES};
+use super::{ASK_AGAIN, ASK_EVERY, ASK_SELDOM, ASK_SOON, DialBackClient, Reachability, WITNESSES};
 
 /// The network from which a witness dials. An IPv6 witness says nothing about a NAT or its port
 /// mapping, even if its address is a public one, as those of neighbours on the LAN often are.
@@ -48,12 +48,19 @@ struct Forwarded {
 
 impl DialBackClient {
     /// Checks reachability every minute, and sooner if the addresses or the witnesses' networks
-    /// change.
+    /// change. A node that all witnesses can dial checks seldom, until it has to reconnect.
     pub(super) async fn run_private(&self) {
         let mut forwarded = None;
         let mut checked = None;
-        let mut due = Instant::now();
+        let mut checked_at = Instant::now();
+        let mut pause = ASK_AGAIN;
+        let mut peers_connected = 0;
         for turn in 0_usize.. {
+            let connected = self.control.counters().node.peers_connected;
+            if std::mem::replace(&mut peers_connected, connected) != connected {
+                pause = pause.min(ASK_EVERY);
+            }
+
             let listening: Vec<String> = self
                 .control
                 .listen_addresses()
@@ -65,12 +72,21 @@ impl DialBackClient {
                 listening.clone(),
                 witnesses.keys().copied().collect::<Vec<_>>(),
             ));
-            if checked != situation || due <= Instant::now() {
+            if checked != situation || checked_at.elapsed() >= pause {
                 let local = local_addresses(&listening);
                 if let Some(finding) = self.check(&witnesses, &local, forwarded.as_ref()).await {
-                    let is_news = self.publish(finding);
+                    // A port mapping needs renewal.
+                    let is_settled = forwarded.is_none() && is_reached_by_all(&finding, &witnesses);
+                    pause = if self.publish(finding) {
+                        ASK_AGAIN
+                    } else if is_settled {
+                        ASK_SELDOM
+                    } else {
+                        ASK_EVERY
+                    };
                     checked = situation;
-                    due = Instant::now() + if is_news { ASK_AGAIN } else { ASK_EVERY };
+                    checked_at = Instant::now();
+
                     // The router may take a while, so it is asked only after the result has been
                     // published.
                     let renewed = self.forward(&witnesses, &local, forwarded.as_ref()).await;
@@ -224,6 +240,13 @@ fn by_network(peers: Vec<PeerInfo>, turn: usize) -> Witnesses {
     witnesses
 }
 
+/// Returns whether the node has an address that is valid in the witnesses' widest network.
+/// Otherwise its owner may open a port at any time.
+fn is_reached_by_all(finding: &Reachability, witnesses: &Witnesses) -> bool {
+    let widest_address = finding.addresses.iter().map(|it| scope_of_text(it)).max();
+    widest_address >= witnesses.keys().map(|network| network.scope).max()
+}
+
 /// Combines the findings of all networks. `unconfirmed` is a public address, which is kept unless a
 /// witness on the internet could test it.
 fn conclude(
@@ -344,6 +367,18 @@ mod tests {
             published(&[], &[], &server),
             at(&[server[0], server[1], server[2], HOME])
         );
+    }
+
+    #[test]
+    fn lan_address_does_not_reach_a_witness_on_the_internet() {
+        let witnesses = Witnesses::from([(IPV4_INTERNET, Vec::new())]);
+        for (ips, expected) in [(&[][..], false), (&[HOME], false), (&[HOME, PUBLIC], true)] {
+            let finding = Reachability {
+                addresses: at(ips),
+                nat: None,
+            };
+            assert_eq!(is_reached_by_all(&finding, &witnesses), expected, "{ips:?}");
+        }
     }
 
     #[test]
