@@ -12,6 +12,7 @@
 //! - [`tasks`] and [`requester`] run paid tasks, and [`audit`] checks their payments against the
 //!   ledger.
 //! - [`internet`] simulates NAT routers and faulty links with network namespaces.
+//! - [`lane_frame`] writes and reads the frames of a lane, for hostile peers.
 //! - [`clock`] sets the system clock of one node.
 //! - [`dice`] makes seeded random choices.
 //! - [`wait`] polls a condition until a deadline. Tests do not sleep anywhere else.
@@ -32,6 +33,7 @@ pub mod dice;
 pub mod guide;
 pub mod history;
 pub mod internet;
+pub mod lane_frame;
 pub mod load;
 pub mod member;
 pub mod mesh;

@@ -1,14 +1,14 @@
-//! Lane wire format: `length u32 BE | kind u8 | id u64 BE | body`. The length counts the bytes
-//! after the length field.
+//! Lane wire format: `kind u8 | id varint | body length varint | body`.
+//!
+//! The varints are unsigned LEB128 in their shortest form. Most messages of an idle node have only a
+//! few bytes, so a fixed header would be a large part of its traffic.
 
 use std::collections::VecDeque;
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 
-/// Size of the frame header.
-pub(crate) const HEADER_BYTES: usize = 13;
-/// Number of header bytes included in the length field.
-const COUNTED_HEADER_BYTES: usize = 9;
+/// The bit that is set in all bytes of a varint but the last.
+const CONTINUES: u8 = 0x80;
 /// Bodies up to this size are copied. Copying coalesces small frames into one write, and stops a
 /// small body from keeping a large buffer alive.
 const COPIED_BODY_BYTES: usize = 4096;
@@ -73,10 +73,74 @@ pub(crate) struct Frame {
 pub(crate) enum FrameError {
     #[error("frame length {bytes} exceeds the limit of {max}")]
     Oversized { bytes: usize, max: usize },
-    #[error("frame length {bytes} is shorter than its header")]
-    Undersized { bytes: usize },
+    #[error("frame header has a varint that is padded or exceeds 64 bits")]
+    Varint,
     #[error("frame kind {kind} is unknown")]
     UnknownKind { kind: u8 },
+}
+
+struct Header {
+    kind: Kind,
+    id: u64,
+    /// The size of the header itself.
+    bytes: usize,
+    body_bytes: usize,
+}
+
+impl Header {
+    /// Parses the start of `buffer`. Returns `None` if the header is incomplete.
+    fn parse(buffer: &[u8]) -> Result<Option<Self>, FrameError> {
+        let Some((&byte, rest)) = buffer.split_first() else {
+            return Ok(None);
+        };
+        let kind = Kind::from_u8(byte).ok_or(FrameError::UnknownKind { kind: byte })?;
+        let Some((id, rest)) = split_varint(rest)? else {
+            return Ok(None);
+        };
+        let Some((length, rest)) = split_varint(rest)? else {
+            return Ok(None);
+        };
+
+        Ok(Some(Self {
+            kind,
+            id,
+            bytes: buffer.len().saturating_sub(rest.len()),
+            body_bytes: usize::try_from(length).unwrap_or(usize::MAX),
+        }))
+    }
+
+    const fn frame_bytes(&self) -> usize {
+        self.bytes.saturating_add(self.body_bytes)
+    }
+}
+
+/// Returns the varint at the start of `bytes` and the bytes after it, or `None` if it is incomplete.
+fn split_varint(mut bytes: &[u8]) -> Result<Option<(u64, &[u8])>, FrameError> {
+    let mut value = 0;
+    for shift in (0..u64::BITS).step_by(7) {
+        let Some((&byte, rest)) = bytes.split_first() else {
+            return Ok(None);
+        };
+        let bits = u64::from(byte & !CONTINUES);
+        if bits.leading_zeros() < shift || (byte == 0 && shift > 0) {
+            break;
+        }
+
+        value |= bits << shift;
+        if byte & CONTINUES == 0 {
+            return Ok(Some((value, rest)));
+        }
+        bytes = rest;
+    }
+    Err(FrameError::Varint)
+}
+
+fn put_varint(buffer: &mut BytesMut, mut value: u64) {
+    while value >= u64::from(CONTINUES) {
+        buffer.put_u8(value as u8 | CONTINUES);
+        value >>= 7;
+    }
+    buffer.put_u8(value as u8);
 }
 
 /// Splits a byte stream into frames.
@@ -106,45 +170,40 @@ impl Decoder {
 
     /// Returns a lower bound on the bytes needed to complete the current frame, at least 1.
     pub(crate) fn missing(&self) -> usize {
-        let whole = self.length().map_or(HEADER_BYTES, |n| n.saturating_add(4));
-        whole.saturating_sub(self.buffer.len()).max(1)
+        self.frame_bytes().saturating_sub(self.buffer.len()).max(1)
     }
 
-    /// Returns the announced length of the current frame, or 0 if it is not known yet.
+    /// Returns the announced size of the current frame, or 0 if it is not known yet.
     pub(crate) fn frame_bytes(&self) -> usize {
-        self.length().unwrap_or_default()
+        match Header::parse(&self.buffer) {
+            Ok(Some(header)) => header.frame_bytes(),
+            Ok(None) | Err(_) => 0,
+        }
     }
 
-    fn length(&self) -> Option<usize> {
-        let bytes: [u8; 4] = self.buffer.get(..4)?.try_into().ok()?;
-        usize::try_from(u32::from_be_bytes(bytes)).ok()
-    }
-
-    /// Returns the next complete frame, if any. An invalid length is rejected without waiting for
+    /// Returns the next complete frame, if any. An invalid header is rejected without waiting for
     /// the body.
     pub(crate) fn decode(&mut self) -> Result<Option<Frame>, FrameError> {
-        let Some(length) = self.length() else {
+        let Some(header) = Header::parse(&self.buffer)? else {
             return Ok(None);
         };
-        let max = self.max_body_bytes.saturating_add(COUNTED_HEADER_BYTES);
-        if length > max {
-            return Err(FrameError::Oversized { bytes: length, max });
+        let Header {
+            kind,
+            id,
+            body_bytes,
+            ..
+        } = header;
+        if body_bytes > self.max_body_bytes {
+            return Err(FrameError::Oversized {
+                bytes: body_bytes,
+                max: self.max_body_bytes,
+            });
         }
-        let Some(body_bytes) = length.checked_sub(COUNTED_HEADER_BYTES) else {
-            return Err(FrameError::Undersized { bytes: length });
-        };
-        if let Some(&byte) = self.buffer.get(4)
-            && Kind::from_u8(byte).is_none()
-        {
-            return Err(FrameError::UnknownKind { kind: byte });
-        }
-        if self.buffer.len() < HEADER_BYTES.saturating_add(body_bytes) {
+        if self.buffer.len() < header.frame_bytes() {
             return Ok(None);
         }
-        self.buffer.advance(4);
-        let byte = self.buffer.get_u8();
-        let kind = Kind::from_u8(byte).ok_or(FrameError::UnknownKind { kind: byte })?;
-        let id = self.buffer.get_u64();
+
+        self.buffer.advance(header.bytes);
         let body = if body_bytes <= COPIED_BODY_BYTES {
             let body = Bytes::copy_from_slice(self.buffer.get(..body_bytes).unwrap_or_default());
             self.buffer.advance(body_bytes);
@@ -167,15 +226,16 @@ pub(crate) struct Encoder {
 impl Encoder {
     /// Appends a frame. The caller must check the body against the lane's size limit.
     pub(crate) fn push(&mut self, kind: Kind, id: u64, body: Bytes) {
-        let length =
-            u32::try_from(body.len().saturating_add(COUNTED_HEADER_BYTES)).unwrap_or(u32::MAX);
-        self.tail.put_u32(length);
+        let start = self.tail.len();
         self.tail.put_u8(kind.to_u8());
-        self.tail.put_u64(id);
+        put_varint(&mut self.tail, id);
+        put_varint(&mut self.tail, body.len() as u64);
+        let header_bytes = self.tail.len().saturating_sub(start);
         self.bytes = self
             .bytes
-            .saturating_add(HEADER_BYTES)
+            .saturating_add(header_bytes)
             .saturating_add(body.len());
+
         if body.len() <= COPIED_BODY_BYTES {
             self.tail.put_slice(&body);
         } else {
@@ -226,7 +286,8 @@ mod tests {
 
     fn frames() -> impl Strategy<Value = Vec<Frame>> {
         let body = prop_oneof![0_usize..100, 4090_usize..4100, 0..=MAX];
-        let one = (0_u8..7, any::<u64>(), body).prop_map(|(kind, id, bytes)| Frame {
+        let id = prop_oneof![0_u64..300, any::<u64>()];
+        let one = (0_u8..7, id, body).prop_map(|(kind, id, bytes)| Frame {
             kind: Kind::from_u8(kind).unwrap(),
             id,
             body: Bytes::from(vec![kind; bytes]),
@@ -283,30 +344,27 @@ mod tests {
             id: 0x0102,
             body: Bytes::from_static(b"hi"),
         };
-        assert_eq!(
-            wire(&[frame]),
-            [0, 0, 0, 11, 1, 0, 0, 0, 0, 0, 0, 1, 2, b'h', b'i']
-        );
+        assert_eq!(wire(&[frame]), [1, 0x82, 2, 2, b'h', b'i']);
     }
 
     #[test]
-    fn rejects_invalid_length_and_kind_early() {
+    fn rejects_invalid_header_early() {
         let refused = |bytes: &[u8]| {
             let mut decoder = Decoder::new(64);
             decoder.buffer_mut().extend_from_slice(bytes);
             decoder.decode().unwrap_err()
         };
         assert_eq!(
-            refused(&74_u32.to_be_bytes()),
-            FrameError::Oversized { bytes: 74, max: 73 }
+            refused(&[0, 0, 65]),
+            FrameError::Oversized { bytes: 65, max: 64 }
         );
-        assert_eq!(
-            refused(&8_u32.to_be_bytes()),
-            FrameError::Undersized { bytes: 8 }
-        );
-        assert_eq!(
-            refused(&[0, 0, 0, 9, 7]),
-            FrameError::UnknownKind { kind: 7 }
-        );
+        assert_eq!(refused(&[7]), FrameError::UnknownKind { kind: 7 });
+
+        let padded = [0, 0x81, 0];
+        let too_high = [&[0][..], &[0xff; 9], &[2]].concat();
+        let too_long = [&[0][..], &[0x81; 10]].concat();
+        for header in [&padded[..], &too_high, &too_long] {
+            assert_eq!(refused(header), FrameError::Varint);
+        }
     }
 }

@@ -273,7 +273,7 @@ mod tests {
     #[tokio::test]
     async fn distinguishes_truncation_from_clean_end() {
         let (mut left, right) = tokio::io::duplex(300);
-        tokio::io::AsyncWriteExt::write_all(&mut left, &[0, 0, 0, 20, 1])
+        tokio::io::AsyncWriteExt::write_all(&mut left, &[1, 1, 20])
             .await
             .unwrap();
         drop(left);
@@ -304,7 +304,7 @@ mod tests {
         drop(silent);
 
         let (mut slow, right) = tokio::io::duplex(300);
-        tokio::io::AsyncWriteExt::write_all(&mut slow, &[0, 0, 0, 20, 1])
+        tokio::io::AsyncWriteExt::write_all(&mut slow, &[1, 1, 20])
             .await
             .unwrap();
         let mut link = Link::new(right.compat(), 1 << 20, Duration::from_millis(20));

@@ -94,12 +94,8 @@ impl Hostile {
             .open_stream(self.victim, protocol)
             .await
             .unwrap();
-        let mut greeting = [0; 13];
-        stream.read_exact(&mut greeting).await.unwrap();
-        let length = greeting[3];
-        assert_eq!(greeting, [0, 0, 0, length, 5, 0, 0, 0, 0, 0, 0, 0, 0]);
-        let mut version = vec![0; usize::from(length) - 9];
-        stream.read_exact(&mut version).await.unwrap();
+        let (kind, id, version) = read_frame(&mut stream).await;
+        assert_eq!((kind, id), (5, 0));
         assert!(version.starts_with(b"mesh30k/"));
         stream
     }
@@ -126,10 +122,33 @@ async fn run(mut swarm: Swarm<Behaviour>) {
     }
 }
 
-const OVERSIZED: &[u8] = &[0xff, 0xff, 0xff, 0xff, 0, 0];
-const UNDERSIZED: &[u8] = &[0, 0, 0, 3, 0, 0, 0];
-const UNKNOWN_KIND: &[u8] = &[0, 0, 0, 9, 77, 0, 0, 0, 0, 0, 0, 0, 1];
-const OUT_OF_PLACE: &[u8] = &[0, 0, 0, 9, 2, 0, 0, 0, 0, 0, 0, 0, 1];
+/// Reads a frame, and returns its kind, id and body.
+pub(crate) async fn read_frame(stream: &mut Stream) -> (u8, u64, Vec<u8>) {
+    let mut kind = [0];
+    stream.read_exact(&mut kind).await.unwrap();
+    let id = read_varint(stream).await;
+    let mut body = vec![0; read_varint(stream).await as usize];
+    stream.read_exact(&mut body).await.unwrap();
+    (kind[0], id, body)
+}
+
+async fn read_varint(stream: &mut Stream) -> u64 {
+    let mut value = 0;
+    for shift in (0..u64::BITS).step_by(7) {
+        let mut byte = [0];
+        stream.read_exact(&mut byte).await.unwrap();
+        value |= u64::from(byte[0] & 0x7f) << shift;
+        if byte[0] < 0x80 {
+            break;
+        }
+    }
+    value
+}
+
+const OVERSIZED: &[u8] = &[0, 0, 0xff, 0xff, 0xff, 0xff, 0x0f];
+const PADDED: &[u8] = &[0, 0x80, 0, 0];
+const UNKNOWN_KIND: &[u8] = &[77, 1, 0];
+const OUT_OF_PLACE: &[u8] = &[2, 1, 0];
 
 #[tokio::test]
 async fn malformed_frames_close_stream_then_ban_peer() {
@@ -139,7 +158,7 @@ async fn malformed_frames_close_stream_then_ban_peer() {
     let mut inbox = node.control.accept(Lane::EVENT).unwrap();
     let hostile_batches: [&[&[u8]]; 2] = [
         &[OVERSIZED, UNKNOWN_KIND, OUT_OF_PLACE],
-        &[UNDERSIZED, OVERSIZED, UNDERSIZED],
+        &[PADDED, OVERSIZED, PADDED],
     ];
     for batch in hostile_batches {
         let mut hostile = Hostile::connected_to(&mut node).await;
@@ -182,7 +201,7 @@ async fn truncated_frame_on_live_connection_is_counted() {
     let _inbox = node.control.accept(Lane::EVENT).unwrap();
     let mut stays = Hostile::connected_to(&mut node).await;
     let mut stream = stays.open(Lane::EVENT).await;
-    stream.write_all(&[0, 0, 0, 20, 0]).await.unwrap();
+    stream.write_all(&[0, 0, 20]).await.unwrap();
     stream.close().await.unwrap();
     eventually("the cut frame is counted", || {
         node.control.counters().node.truncated_frames == 1
@@ -223,11 +242,9 @@ async fn refuses_streams_over_per_peer_limit() {
     .await;
 }
 
-/// Encodes `count` requests with small bodies and ids starting at 1.
+/// Encodes `count` requests with small bodies and ids starting at 1. `count` must be below 128.
 pub(crate) fn requests(count: u8) -> Vec<u8> {
-    (1..=count)
-        .flat_map(|id| [0, 0, 0, 10, 1, 0, 0, 0, 0, 0, 0, 0, id, b'?'])
-        .collect()
+    (1..=count).flat_map(|id| [1, id, 1, b'?']).collect()
 }
 
 #[tokio::test]

@@ -10,7 +10,7 @@ use libp2p::Stream;
 use mesh30k_p2p::{Inbox, Lane, PeerClass, PeerClassifier, Reply, TransportKind};
 use tokio::time::timeout;
 
-use crate::hostile::{Hostile, requests};
+use crate::hostile::{Hostile, read_frame, requests};
 use crate::support::{Node, TIMEOUT, config, eventually, start};
 
 /// Two responses of the largest size use all the buffers of unregistered peers.
@@ -74,16 +74,6 @@ impl Exhausted {
     }
 }
 
-/// Reads a frame, and returns its kind and the size of its body in bytes.
-async fn read_frame(stream: &mut Stream) -> (u8, usize) {
-    let mut head = [0; 13];
-    stream.read_exact(&mut head).await.unwrap();
-    let length = u32::from_be_bytes(head[..4].try_into().unwrap());
-    let mut body = vec![0; length as usize - 9];
-    stream.read_exact(&mut body).await.unwrap();
-    (head[4], body.len())
-}
-
 #[tokio::test]
 async fn new_prefix_gets_its_answer_and_one_slow_reader_loses_its_stream() {
     let mut scene = Exhausted::new().await;
@@ -93,8 +83,8 @@ async fn new_prefix_gets_its_answer_and_one_slow_reader_loses_its_stream() {
         loop {
             scene.request(&mut stream).await.send(answer.clone());
             match read_frame(&mut stream).await {
-                (BUSY, _) => tokio::time::sleep(Duration::from_millis(100)).await,
-                frame => return frame,
+                (BUSY, ..) => tokio::time::sleep(Duration::from_millis(100)).await,
+                (kind, _, body) => return (kind, body.len()),
             }
         }
     };

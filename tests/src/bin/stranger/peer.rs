@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use anyhow::{Context, Result, bail};
-use futures::{AsyncReadExt, AsyncWriteExt, StreamExt};
+use futures::StreamExt;
 use libp2p::gossipsub::{self, IdentTopic, MessageAuthenticity, ValidationMode};
 use libp2p::identity::Keypair;
 use libp2p::multiaddr::Protocol;
@@ -17,13 +17,12 @@ use mesh30k_ledger::codec::{decode, encode};
 use mesh30k_ledger::finality::Certificate;
 use mesh30k_ledger::types::{Hash, Height};
 use mesh30k_runtime::request::Request;
+use mesh30k_tests::lane_frame;
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::timeout;
 
 /// The timeout for the handshake and for sync responses.
 const ENTRY_MAX: Duration = Duration::from_secs(10);
-/// Number of header bytes (kind and id) that count towards a frame's length field.
-const COUNTED_HEADER_BYTES: usize = 9;
 /// The capacity of the queue of messages to publish.
 const GOSSIP_QUEUE: usize = 64;
 
@@ -182,36 +181,16 @@ async fn drive(
     }
 }
 
-/// A stream of frames: `length u32 BE | kind u8 | id u64 BE | body`.
+/// A stream of a lane's frames.
 pub(crate) struct LaneStream(Stream);
 
 impl LaneStream {
     pub(crate) async fn send(&mut self, kind: Kind, id: u64, body: &[u8]) -> Result<()> {
-        let length = u32::try_from(COUNTED_HEADER_BYTES + body.len())?;
-        let frame = [
-            &length.to_be_bytes()[..],
-            &[kind as u8],
-            &id.to_be_bytes(),
-            body,
-        ]
-        .concat();
-        self.0.write_all(&frame).await?;
-        Ok(self.0.flush().await?)
+        Ok(lane_frame::write(&mut self.0, kind as u8, id, body).await?)
     }
 
     /// Returns the kind and body of the next response, skipping the lane's `Ready` frame.
     pub(crate) async fn answer(&mut self) -> Result<(u8, Vec<u8>)> {
-        const READY: u8 = 5;
-        loop {
-            let mut head = [0; 4 + COUNTED_HEADER_BYTES];
-            self.0.read_exact(&mut head).await?;
-            let [a, b, c, d, kind, ..] = head;
-            let length = u32::from_be_bytes([a, b, c, d]) as usize;
-            let mut body = vec![0; length.saturating_sub(COUNTED_HEADER_BYTES)];
-            self.0.read_exact(&mut body).await?;
-            if kind != READY {
-                return Ok((kind, body));
-            }
-        }
+        Ok(lane_frame::read_answer(&mut self.0).await?)
     }
 }

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use futures::{AsyncReadExt, AsyncWriteExt, StreamExt};
+use futures::{AsyncReadExt, StreamExt};
 use libp2p::identity::Keypair;
 use libp2p::{Multiaddr, PeerId, Stream, StreamProtocol, SwarmBuilder, noise, tcp, yamux};
 use libp2p_stream::OpenStreamError;
@@ -13,13 +13,13 @@ use mesh30k_keys::identity::NodeIdentity;
 use mesh30k_ledger::codec::encode;
 use mesh30k_ledger::types::Height;
 use mesh30k_runtime::lanes::{self, Lane};
+use mesh30k_tests::lane_frame;
 use mesh30k_tests::member::Member;
 
 use super::tunnels;
 
 /// Lane frame kinds.
 const REQUEST: u8 = 1;
-const READY: u8 = 5;
 const UNSUPPORTED: u8 = 6;
 /// An unknown enum variant in Borsh and in postcard, an unknown envelope version, and an unknown
 /// Raft tag.
@@ -63,25 +63,14 @@ fn sync_requests() -> Vec<(Lane, Vec<u8>)> {
 /// "unsupported". Any other is handled unless the node refuses it because the sender is not a
 /// member.
 async fn is_handled(mut stream: Stream, body: &[u8]) -> bool {
-    let length = u32::try_from(9 + body.len()).unwrap().to_be_bytes();
-    stream
-        .write_all(&[&length[..], &[REQUEST], &1_u64.to_be_bytes(), body].concat())
+    lane_frame::write(&mut stream, REQUEST, 1, body)
         .await
         .unwrap();
-    stream.flush().await.unwrap();
-    loop {
-        let mut head = [0; 13];
-        stream.read_exact(&mut head).await.unwrap();
-        let [a, b, c, d, kind, ..] = head;
-        let mut answer = vec![0; u32::from_be_bytes([a, b, c, d]) as usize - 9];
-        stream.read_exact(&mut answer).await.unwrap();
-        if kind != READY && body == FROM_LATER_VERSION {
-            return kind == UNSUPPORTED;
-        }
-        if kind != READY {
-            return !String::from_utf8_lossy(&answer).contains("not a member");
-        }
+    let (kind, answer) = lane_frame::read_answer(&mut stream).await.unwrap();
+    if body == FROM_LATER_VERSION {
+        return kind == UNSUPPORTED;
     }
+    !String::from_utf8_lossy(&answer).contains("not a member")
 }
 
 /// Connects to `target` with `key`, tries all `services` and `requests`, and returns the protocols
