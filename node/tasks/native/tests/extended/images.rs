@@ -331,7 +331,21 @@ async fn hostile_layers_fail_and_leave_nothing(user: Option<u32>) {
     }
     // Each half of the bomb fits the quota.
     let half = Layer::new().file("a", zeros).gzip();
-    for layers in [vec![half.clone(), half], vec![many_entries.plain()]] {
+    let large_headers = (0..64).fold(Layer::new(), |layer, _| {
+        layer
+            .add(
+                EntryType::XHeader,
+                "a",
+                0,
+                format!("1000000 comment={}\n", "x".repeat(999_983)),
+            )
+            .add(EntryType::Directory, "d", 0o755, "")
+    });
+    for layers in [
+        vec![half.clone(), half],
+        vec![many_entries.plain()],
+        vec![large_headers.gzip()],
+    ] {
         let failure = images.unpack(&layers).await.unwrap_err();
         assert!(
             failure.code == FailureCode::Declined && failure.detail.contains("environments_mib"),

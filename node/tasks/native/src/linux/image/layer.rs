@@ -104,8 +104,8 @@ struct Layer<'a> {
     written: BTreeSet<Hash>,
 }
 
-/// Applies a tar file, which may be compressed with gzip. Returns the disk space that it has used,
-/// in bytes.
+/// Applies a tar file, which may be compressed with gzip. Returns how many bytes it has used of the
+/// quota, against which all decompressed bytes count.
 ///
 /// Call it only in a process whose root directory is the image.
 pub(super) fn apply(launch: &Launch, file: File, bytes_max: u64) -> Result<u64, UnpackError> {
@@ -157,7 +157,13 @@ pub(super) fn apply(launch: &Launch, file: File, bytes_max: u64) -> Result<u64, 
 
 impl Layer<'_> {
     fn add(&mut self, entry: &mut Entry<'_, impl Read>) -> Result<(), EntryError> {
-        self.count(entry.size().max(ENTRY_BYTES))?;
+        // Headers take no disk space, but decompressing them takes as long as for a file.
+        let header_bytes = match self.section.get() {
+            Section::Headers { left_bytes } => HEADER_BYTES_MAX - left_bytes,
+            Section::Content => 0,
+        };
+        self.count(entry.size().saturating_add(header_bytes).max(ENTRY_BYTES))?;
+
         if entry.header().entry_type().is_pax_global_extensions() {
             return Ok(());
         }
