@@ -34,6 +34,8 @@ const BUILDS_MAX: usize = 2;
 const PENDING_MAX: usize = 64;
 /// For this long after a build has failed, parts get its failure instead of another build.
 const FAILURE_TTL: Duration = Duration::from_secs(60);
+/// The helper of a dropped build gets this long to kill its tool, before the directory is deleted.
+const KILL_WAIT: Duration = Duration::from_secs(1);
 /// Each file and directory counts with at least this size, in bytes.
 const BLOCK_BYTES: u64 = 4_096;
 
@@ -48,28 +50,34 @@ impl Prefix {
     }
 }
 
+/// The outcome of a build, once it has one. Each receiver is a job that waits for it.
+type Outcome = Option<Result<Prefix, Failure>>;
+
 /// An environment, or a subscription to its build.
-#[derive(Clone)]
 pub(super) enum Lookup {
     Ready(Prefix),
-    Pending(watch::Receiver<Option<Result<Prefix, Failure>>>),
+    Pending(watch::Receiver<Outcome>),
 }
 
 impl Lookup {
-    pub(super) async fn wait(self) -> Result<Prefix, Failure> {
+    /// Returns `None` if the build was dropped.
+    pub(super) async fn wait(self) -> Outcome {
         match self {
-            Self::Ready(prefix) => Ok(prefix),
-            Self::Pending(mut build) => {
-                let outcome = build
-                    .wait_for(Option::is_some)
-                    .await
-                    .ok()
-                    .and_then(|outcome| outcome.clone());
-                outcome.ok_or_else(|| {
-                    Failure::unavailable("the build of the environment was interrupted")
-                })?
-            }
+            Self::Ready(prefix) => Some(Ok(prefix)),
+            Self::Pending(mut build) => build.wait_for(Option::is_some).await.ok()?.clone(),
         }
+    }
+}
+
+/// Keeps a build among the pending ones, so that no other uses its directory.
+struct PendingBuild {
+    cache: Arc<Cache>,
+    key: Hash,
+}
+
+impl Drop for PendingBuild {
+    fn drop(&mut self) {
+        self.cache.state().pending.remove(&self.key);
     }
 }
 
@@ -84,7 +92,7 @@ pub(super) struct Cache {
 struct State {
     /// The least recently used comes first.
     ready: Vec<Entry>,
-    pending: BTreeMap<Hash, Lookup>,
+    pending: BTreeMap<Hash, watch::Sender<Outcome>>,
 }
 
 struct Entry {
@@ -185,31 +193,36 @@ impl Cache {
         self.look_up(&mut self.state(), key)
     }
 
-    /// Starts `build` unless the key is known. It gets a directory, in which it must create
-    /// [`PREFIX`].
-    pub(super) fn get_or_build<F>(
+    /// Waits for an environment, and starts `build` unless the key is known. It gets a directory,
+    /// in which it must create [`PREFIX`].
+    ///
+    /// A build is dropped when its last waiter leaves.
+    pub(super) async fn get_or_build<F>(
         self: &Arc<Self>,
         key: Hash,
         build: impl FnOnce(PathBuf) -> F,
-    ) -> Result<Lookup, Failure>
+    ) -> Result<Prefix, Failure>
     where
         F: Future<Output = Result<(), Failure>> + Send + 'static,
     {
-        let mut state = self.state();
-        if let Some(known) = self.look_up(&mut state, key) {
-            return Ok(known);
-        }
-        if state.pending.len() >= PENDING_MAX {
-            return Err(Failure::busy(format!(
-                "{PENDING_MAX} environments are being built or have just failed"
-            )));
-        }
         let (sender, receiver) = watch::channel(None);
-        state.pending.insert(key, Lookup::Pending(receiver.clone()));
-        let cache = Arc::clone(self);
+        while let Some(known) = self.look_up_or_enter(key, &sender)? {
+            if let Some(outcome) = known.wait().await {
+                return outcome;
+            }
+        }
+
+        let pending = PendingBuild {
+            cache: Arc::clone(self),
+            key,
+        };
         let build = Box::pin(build(self.entry_dir(key)));
         tokio::spawn(async move {
-            let outcome = cache.fill(key, build).await;
+            let filled = pending.cache.fill(key, build, sender.closed()).await;
+            let Some(outcome) = filled.transpose() else {
+                return;
+            };
+
             let has_failed = outcome.is_err();
             sender.send_replace(Some(
                 outcome.map_err(|failure| failure.context("cannot build the environment")),
@@ -217,14 +230,36 @@ impl Cache {
             if has_failed {
                 tokio::time::sleep(FAILURE_TTL).await;
             }
-            cache.state().pending.remove(&key);
+            drop(pending);
         });
-        Ok(Lookup::Pending(receiver))
+
+        let outcome = Lookup::Pending(receiver).wait().await;
+        outcome
+            .ok_or_else(|| Failure::unavailable("the build of the environment was interrupted"))?
+    }
+
+    /// Returns `None` if the key is unknown. It then has the pending build of `sender`.
+    fn look_up_or_enter(
+        &self,
+        key: Hash,
+        sender: &watch::Sender<Outcome>,
+    ) -> Result<Option<Lookup>, Failure> {
+        let mut state = self.state();
+        if let Some(known) = self.look_up(&mut state, key) {
+            return Ok(Some(known));
+        }
+        if state.pending.len() >= PENDING_MAX {
+            return Err(Failure::busy(format!(
+                "{PENDING_MAX} environments are being built or have just failed"
+            )));
+        }
+        state.pending.insert(key, sender.clone());
+        Ok(None)
     }
 
     fn look_up(&self, state: &mut State, key: Hash) -> Option<Lookup> {
         let Some(position) = state.ready.iter().position(|entry| entry.key == key) else {
-            return state.pending.get(&key).cloned();
+            return Some(Lookup::Pending(state.pending.get(&key)?.subscribe()));
         };
         let entry = state.ready.remove(position);
         let prefix = entry.prefix.clone();
@@ -243,22 +278,37 @@ impl Cache {
         Some(Lookup::Ready(prefix))
     }
 
+    /// Builds an environment and adds it. Returns `None` if `unwanted` completes first.
     async fn fill(
         self: &Arc<Self>,
         key: Hash,
         build: impl Future<Output = Result<(), Failure>>,
-    ) -> Result<Prefix, Failure> {
-        let _permit = self.builds.acquire().await.map_err(io::Error::other)?;
+        unwanted: impl Future<Output = ()>,
+    ) -> Result<Option<Prefix>, Failure> {
         let dir = self.entry_dir(key);
-        remove(dir.clone()).await?;
-        let built = build.await;
+        let in_turn = async {
+            let permit = self.builds.acquire().await.map_err(io::Error::other)?;
+            remove(dir.clone()).await?;
+            Ok::<_, Failure>((permit, build.await))
+        };
+        let Some(finished) = unless(unwanted, in_turn).await else {
+            tracing::debug!(%key, "dropped a build that no job waits for");
+            tokio::time::sleep(KILL_WAIT).await;
+            remove(dir).await?;
+            return Ok(None);
+        };
+
+        let (_permit, built) = finished?;
         let cache = Arc::clone(self);
         let finish = move || {
             built
                 .and_then(|()| cache.commit(key, seal(&dir)?))
                 .inspect_err(|_| discard(&dir))
         };
-        spawn_blocking(finish).await.map_err(io::Error::other)?
+        spawn_blocking(finish)
+            .await
+            .map_err(io::Error::other)?
+            .map(Some)
     }
 
     /// Makes room for a finished build, and adds it. Blocks.
@@ -311,6 +361,17 @@ impl Cache {
 
     fn state(&self) -> MutexGuard<'_, State> {
         self.state.lock()
+    }
+}
+
+/// Drives `work`, but drops it and returns `None` if `unwanted` completes first.
+pub(super) async fn unless<T>(
+    unwanted: impl Future<Output = ()>,
+    work: impl Future<Output = T>,
+) -> Option<T> {
+    tokio::select! {
+        done = work => Some(done),
+        () = unwanted => None,
     }
 }
 
@@ -379,5 +440,44 @@ pub(super) async fn remove(path: PathBuf) -> io::Result<()> {
 fn discard(path: &Path) {
     if let Err(error) = remove_tree(path) {
         tracing::warn!(path = %path.display(), %error, "cannot delete an unused environment or cache");
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use tokio::sync::oneshot;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn build_ends_with_its_last_waiter_and_can_start_again() {
+        let dir = tempfile::tempdir().unwrap();
+        let cache = Arc::new(Cache::open(dir.path(), 1 << 20).unwrap());
+        let key = Hash::of(b"image");
+        let (started, has_started) = oneshot::channel();
+        let (alive, mut has_ended) = oneshot::channel::<()>();
+        let endless = cache.get_or_build(key, |_| async move {
+            let _alive = alive;
+            started.send(()).unwrap();
+            std::future::pending().await
+        });
+
+        // The first waiter leaves once a second one has come.
+        let second = tokio::select! {
+            outcome = endless => panic!("{outcome:?}"),
+            second = async { has_started.await.map(|()| cache.get(key)) } => second.unwrap(),
+        };
+        tokio::task::yield_now().await;
+        assert_eq!(
+            has_ended.try_recv(),
+            Err(oneshot::error::TryRecvError::Empty)
+        );
+
+        drop(second);
+        has_ended.await.unwrap_err();
+        let built = cache.get_or_build(key, |dir| async move {
+            Ok(fs::create_dir_all(dir.join(PREFIX))?)
+        });
+        assert!(built.await.unwrap().path().is_dir());
     }
 }

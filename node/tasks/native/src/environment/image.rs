@@ -38,7 +38,7 @@ impl Environments {
     /// Returns the root directory of an image, and unpacks it first if necessary. `trees` provides
     /// its layers.
     ///
-    /// Concurrent callers share one build, which continues if they drop their futures.
+    /// Concurrent callers share one build, which ends when the last one drops its future.
     ///
     /// # Errors
     /// Returns `Invalid` for a malformed or unsafe layer, and otherwise fails like
@@ -55,7 +55,7 @@ impl Environments {
             let (layers, _trees) = read.await.map_err(io::Error::other)?;
             this.unpack_layers(&layers?, &dir.join(PREFIX)).await
         };
-        self.cache.get_or_build(key, build)?.wait().await
+        self.cache.get_or_build(key, build).await
     }
 
     async fn unpack_layers(&self, layers: &InputTree, root: &Path) -> Result<(), Failure> {

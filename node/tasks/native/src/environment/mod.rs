@@ -41,7 +41,7 @@ use mesh30k_types::blob::BlobRef;
 use mesh30k_types::failure::Failure;
 use mesh30k_types::native::{ENVIRONMENT_BYTES_MAX, Environment, EnvironmentKind};
 use tokio::io::AsyncReadExt as _;
-use tokio::sync::Semaphore;
+use tokio::sync::{Semaphore, oneshot};
 
 use self::cache::Cache;
 pub use self::cache::{CacheLease, Caches, Prefix};
@@ -132,7 +132,7 @@ impl Environments {
     /// Returns the environment's directory, and builds it first if necessary. `lock` is the path of
     /// its lock file.
     ///
-    /// Concurrent callers share one build, which continues if they drop their futures.
+    /// Concurrent callers share one build, which ends when the last one drops its future.
     ///
     /// # Errors
     /// Returns `Invalid` for a malformed lock file, `Declined` for a missing tool or an environment
@@ -141,8 +141,10 @@ impl Environments {
     pub async fn prepare(&self, environment: &Environment, lock: &Path) -> Result<Prefix, Failure> {
         self.check(environment).await?;
         let key = environment.lock.hash;
-        if let Some(known) = self.cache.get(key) {
-            return known.wait().await;
+        if let Some(known) = self.cache.get(key)
+            && let Some(outcome) = known.wait().await
+        {
+            return outcome;
         }
         let lock = read_lock(lock, environment.lock).await?;
         servers::check_channels(
@@ -158,7 +160,7 @@ impl Environments {
                     .await?;
             build::install(&session, &lock).await
         };
-        self.cache.get_or_build(key, build)?.wait().await
+        self.cache.get_or_build(key, build).await
     }
 
     /// Checks an environment file that is not the owner's, because [`Self::resolve`] uses the
@@ -196,7 +198,8 @@ impl Environments {
             .await
             .map_err(io::Error::other)?;
         let this = self.clone();
-        // A task of its own deletes the directory even if the client disconnects.
+        // If the client disconnects, the resolution ends, and its own task deletes the directory.
+        let (mut client, _waiting) = oneshot::channel::<()>();
         let resolution = tokio::spawn(async move {
             let dir = this.cache.temporary_path();
             let session = Session::start(
@@ -206,10 +209,12 @@ impl Environments {
                 INDEX_BYTES_MAX,
                 resolve::STEP_TIMEOUT,
             );
-            let lock = async { resolve::lock(&session.await?, manifest, python).await }.await;
+            let resolving =
+                Box::pin(async { resolve::lock(&session.await?, manifest, python).await });
+            let lock = cache::unless(client.closed(), resolving).await;
             cache::remove(dir).await?;
             drop(permit);
-            lock
+            lock.ok_or_else(|| Failure::unavailable("the client has left"))?
         });
         let lock = resolution.await.map_err(io::Error::other)??;
         Ok(Resolved {

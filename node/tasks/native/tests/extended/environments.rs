@@ -127,16 +127,17 @@ async fn build_is_shared_and_survives_a_cancelled_part() {
             tokio::time::sleep(Duration::from_millis(5)).await;
         }
     };
+    let mut staying = Box::pin(host.prepare(Conda, &resolved));
     tokio::select! {
-        early = host.prepare(Conda, &resolved) => panic!("{early:?}"),
+        biased;
+        cancelled = host.prepare(Conda, &resolved) => panic!("{cancelled:?}"),
+        early = &mut staying => panic!("{early:?}"),
         () = started => {}
     }
+
     let id = fs::read_to_string(host.cached()[0].join("prefix/id")).unwrap();
     fs::write(host.cached()[0].join("prefix/go"), "").unwrap();
-    let (first, second) = tokio::join!(
-        host.prepare(Conda, &resolved),
-        host.prepare(Conda, &resolved)
-    );
+    let (first, second) = tokio::join!(staying, host.prepare(Conda, &resolved));
     assert_eq!(read(&first.unwrap(), "id"), id);
     assert_eq!(read(&second.unwrap(), "id"), id);
 }
