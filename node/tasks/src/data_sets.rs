@@ -157,6 +157,13 @@ impl DataSets {
         Ok(changed)
     }
 
+    /// Checks that the owner offers each data set, whether or not its directory is available.
+    pub(crate) fn check_offered(&self, wanted: &[HostDir]) -> Result<(), Failure> {
+        wanted
+            .iter()
+            .try_for_each(|dir| self.place(&dir.name).map(drop))
+    }
+
     /// Returns a link to each data set. The refusal is `Declined` if one is not here.
     pub(crate) async fn links(&self, wanted: &[HostDir]) -> Result<Vec<HostLink>, Failure> {
         let mut links = Vec::new();
@@ -198,14 +205,18 @@ impl DataSets {
         .await
     }
 
-    async fn link(&self, wanted: HostDir) -> Result<HostLink, Failure> {
-        let name = wanted.name.clone();
-        let Some(place) = self.places.lock().get(&name).cloned() else {
-            return Err(Failure::declined(format!(
+    fn place(&self, name: &DirName) -> Result<Place, Failure> {
+        self.places.lock().get(name).cloned().ok_or_else(|| {
+            Failure::declined(format!(
                 "the host has no data set {name}; see `mesh30k node data list`, or offer it on a \
                  host with `mesh30k node data add {name} DIR`"
-            )));
-        };
+            ))
+        })
+    }
+
+    async fn link(&self, wanted: HostDir) -> Result<HostLink, Failure> {
+        let name = wanted.name.clone();
+        let place = self.place(&name)?;
         // The comparison also notices a link that someone has put in place of the directory.
         let link = move || {
             HostLink::read_only(

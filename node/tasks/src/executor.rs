@@ -9,6 +9,7 @@ mod live_runs;
 mod model_reservation;
 mod native;
 mod reservations;
+mod rights;
 mod token_jobs;
 
 use std::collections::BTreeMap;
@@ -49,6 +50,7 @@ use self::live_runs::LiveRuns;
 pub(crate) use self::live_runs::{DialingJob, LiveRun};
 pub use self::model_reservation::{ModelLimits, ModelNeeds, ModelReservation, Pressure};
 pub(crate) use self::native::NativeOffer;
+pub use self::rights::{Access, AgentAccess};
 use crate::data_sets::DataSets;
 use crate::kill_switch::KillSwitch;
 use crate::meter::{EnergyMeter, with_machine_usage};
@@ -489,6 +491,7 @@ impl Executor {
                 Work::Call(call) => self.call_agent(id, call, inputs, &options).await,
             }
         });
+        let killed = listed.killed();
         let interruptible = async {
             let reason = tokio::select! {
                 biased;
@@ -506,10 +509,11 @@ impl Executor {
             }
             Err(reason)
         };
-        let finished = self
-            .kill_switch
-            .unless_denied(work.module(), interruptible)
-            .await;
+        let finished = tokio::select! {
+            biased;
+            reason = killed => Err(reason),
+            finished = interruptible => finished,
+        };
         let (outcome, wall_us, energy_mj) = match &finished {
             Ok(Finished {
                 exit: Exit::Code(0),

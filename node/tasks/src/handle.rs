@@ -463,9 +463,7 @@ impl TaskHandle {
             .node_of(&peer)
             .and_then(|node| self.services.node(node));
         let from = from.ok_or_else(|| Failure::unavailable("the requester is not registered"))?;
-        if self.services.is_leaving(from.id)? {
-            return Err(Failure::declined("the requester was removed from the mesh"));
-        }
+        self.services.check_member(from.id)?;
         Ok(match call {
             TaskCall::Offer(request) => {
                 let person = Person {

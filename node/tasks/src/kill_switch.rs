@@ -137,11 +137,6 @@ impl KillSwitch {
         self.first_refusal(|| self.check_agent(agent)).await
     }
 
-    /// Returns once a module is denied.
-    pub async fn denied(&self, module: Hash) -> Failure {
-        self.first_refusal(|| self.check_module(module)).await
-    }
-
     /// Drives `run`, unless the module is or becomes denied.
     pub(crate) async fn unless_denied<T>(
         &self,
@@ -150,7 +145,7 @@ impl KillSwitch {
     ) -> Result<T, Failure> {
         tokio::select! {
             biased;
-            refusal = self.denied(module) => Err(refusal),
+            refusal = self.first_refusal(|| self.check_module(module)) => Err(refusal),
             finished = run => finished,
         }
     }

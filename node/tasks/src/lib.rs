@@ -33,6 +33,8 @@
 //! - A host starts a paid part only if an open, final escrow covers the order.
 //! - A host starts another node's native part only with its owner's consent.
 //! - A withdrawn part never starts.
+//! - The rule that admits work is repeated while it waits or runs. Only a known withdrawal of a
+//!   right ends it.
 //! - A host stores a result until its requester releases it or pays for it, for at most 7 days.
 //! - A paid output stays encrypted until the ledger shows that it was paid for.
 //! - The requester pays only for an output that is on its disk, and pays each accepted execution
@@ -67,7 +69,7 @@ pub mod wire;
 
 /// Placement, the kill switch, the job table and payments, for work that is not a task.
 pub mod engine {
-    pub use crate::executor::{Executor, JobTable, ListedJob, NewJob};
+    pub use crate::executor::{Access, AgentAccess, Executor, JobTable, ListedJob, NewJob};
     pub use crate::host::Host;
     pub use crate::kill_switch::KillSwitch;
     pub use crate::payer::{Owner, drive};

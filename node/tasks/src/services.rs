@@ -27,6 +27,7 @@ use mesh30k_runtime::{clock, shared_tick};
 use mesh30k_sandbox::Sandbox;
 use mesh30k_store::Store;
 use mesh30k_tasks_core::order::reference_rate;
+use mesh30k_tasks_core::right::Refusal;
 use mesh30k_tokens::Tokens;
 use mesh30k_types::failure::Failure;
 use tokio_util::sync::CancellationToken;
@@ -136,10 +137,18 @@ impl Services {
             .map(|node| node.record.clone())
     }
 
-    /// Returns whether a node was removed from a private mesh, but stays connected until it is
-    /// replaced as a validator.
-    pub fn is_leaving(&self, id: NodeId) -> Result<bool, Failure> {
-        Ok(self.ledger.reader().is_leaving(id)?)
+    /// Checks that a node was not removed. It may still be registered, until others have replaced
+    /// it as a validator.
+    ///
+    /// # Errors
+    /// The right is unknown if the ledger cannot be read.
+    pub fn check_member(&self, id: NodeId) -> Result<(), Refusal> {
+        let ledger = self.ledger.reader();
+        if ledger.roster().is_removed(id) || ledger.is_leaving(id)? {
+            let reason = format!("node {id} was removed from the mesh");
+            return Err(Refusal::Withdrawn(Failure::declined(reason)));
+        }
+        Ok(())
     }
 
     /// Returns whether a receipt has valid signatures of the host and the agent that it names.

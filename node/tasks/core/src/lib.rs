@@ -80,6 +80,7 @@ pub mod record;
 pub mod reservations;
 pub mod retention;
 pub mod retries;
+pub mod right;
 pub mod run;
 pub mod run_energy;
 pub mod schedule;

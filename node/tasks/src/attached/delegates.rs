@@ -11,7 +11,7 @@ use super::handle::Attached;
 ///
 /// # Errors
 /// Fails if the agent has tools, or takes calls only from the owner in person.
-pub fn check_delegate(agent: &AttachedRow, account: &AccountId) -> Result<(), Failure> {
+pub(crate) fn check_delegate(agent: &AttachedRow, account: &AccountId) -> Result<(), Failure> {
     let name = agent.name;
     // A token that could call a tool would not need the owner's approval of a plan.
     if agent.tools > 0 {

@@ -43,7 +43,7 @@ pub use checks::{JobChecks, RequesterChecks};
 pub use chunks::Chunk;
 pub(crate) use contexts::{ContextService, Peers};
 pub use contexts::{Contexts, PreparedContext};
-pub use delegates::check_delegate;
+pub(crate) use delegates::check_delegate;
 pub use events::session_id;
 pub use handle::Attached;
 pub use parent_call::ParentCall;

@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use mesh30k_api::jobs::{JobKind, JobRow, JobState, StoppedJobs};
-use mesh30k_ledger::types::{SpanMs, TimeMs, visible};
+use mesh30k_ledger::types::{AccountId, SpanMs, TimeMs, visible};
 use mesh30k_runtime::clock::monotonic;
 use mesh30k_runtime::private_file::{self, FileError};
 use mesh30k_sandbox::StartGate;
@@ -18,9 +18,9 @@ use mesh30k_tasks_core::preemption::{BAN_MS, Bans};
 use mesh30k_types::failure::Failure;
 use mesh30k_types::native::Capacity;
 use parking_lot::{Mutex, MutexGuard};
-use tokio::sync::oneshot;
+use tokio::sync::{oneshot, watch};
 
-use super::{Executor, RunOptions};
+use super::{Access, Executor, RunOptions};
 use crate::wire::RunKey;
 
 const DRAINING_FILE: &str = "draining.json";
@@ -30,6 +30,8 @@ const PROGRAM_CHARS_MAX: usize = 64;
 /// A job that wants to run on this machine.
 pub struct NewJob {
     pub person: Person,
+    /// What the person needs a right to. `None` for the memory of one of the owner's models.
+    pub access: Option<Access>,
     pub kind: JobKind,
     pub program: String,
     /// `None` for a model call.
@@ -62,6 +64,8 @@ struct Entry {
     entered: TimeMs,
     entered_while_draining: bool,
     interrupt: Option<oneshot::Sender<Failure>>,
+    /// Unlike an interruption, this ends the job without a grace period, and also during one.
+    kill: watch::Sender<Option<Failure>>,
 }
 
 /// Keeps a job in the table until it is dropped.
@@ -69,6 +73,7 @@ pub struct ListedJob {
     id: u64,
     table: Arc<JobTable>,
     interruption: oneshot::Receiver<Failure>,
+    kill: watch::Receiver<Option<Failure>>,
 }
 
 impl JobTable {
@@ -103,18 +108,21 @@ impl JobTable {
         state.last_id += 1;
         let id = state.last_id;
         let (interrupt, interruption) = oneshot::channel();
+        let (kill, killed) = watch::channel(None);
         let entered_while_draining = state.is_draining;
         let entry = Entry {
             job,
             entered: monotonic(),
             entered_while_draining,
             interrupt: Some(interrupt),
+            kill,
         };
         state.entries.insert(id, entry);
         Ok(ListedJob {
             id,
             table: Arc::clone(self),
             interruption,
+            kill: killed,
         })
     }
 
@@ -138,6 +146,23 @@ impl JobTable {
             }
         }
         answer
+    }
+
+    /// Returns each job that needs a right, with its id.
+    pub(super) fn accesses(&self) -> Vec<(u64, Person, Access)> {
+        self.state()
+            .entries
+            .iter()
+            .filter_map(|(id, entry)| Some((*id, entry.job.person, entry.job.access.clone()?)))
+            .collect()
+    }
+
+    /// Ends a job at once, and returns it unless it has ended. It leaves the table now, because a
+    /// model call would stay until its requester closes it.
+    pub(super) fn kill(&self, id: u64, reason: Failure) -> Option<JobRow> {
+        let entry = self.state().entries.remove(&id)?;
+        entry.kill.send_replace(Some(reason));
+        Some(entry.row(id, monotonic()))
     }
 
     /// Starts a drain and hands back the jobs that lose no work by that, or ends the drain and all
@@ -254,8 +279,24 @@ impl ListedJob {
         }
     }
 
-    /// Drives `run`, unless the owner stops the job or a drain hands it back. Do not call it again
-    /// after an error.
+    /// Returns once the job's right is withdrawn.
+    pub(super) fn killed(&self) -> impl Future<Output = Failure> + use<> {
+        let mut kill = self.kill.clone();
+        async move {
+            let reason = kill
+                .wait_for(Option::is_some)
+                .await
+                .ok()
+                .and_then(|reason| reason.clone());
+            match reason {
+                Some(reason) => reason,
+                None => std::future::pending().await,
+            }
+        }
+    }
+
+    /// Drives `run`, unless the job's right is withdrawn, the owner stops the job, or a drain hands
+    /// it back. Do not call it again after an error.
     ///
     /// # Errors
     /// Returns the error of `run`, or the reason for the interruption.
@@ -263,8 +304,10 @@ impl ListedJob {
         &mut self,
         run: impl Future<Output = Result<T, Failure>>,
     ) -> Result<T, Failure> {
+        let killed = self.killed();
         tokio::select! {
             biased;
+            reason = killed => Err(reason),
             reason = self.interrupted() => Err(reason),
             finished = run => finished,
         }
@@ -298,13 +341,22 @@ impl Executor {
         self.job_table.state().check(None, false)
     }
 
-    /// Enters a run into the table. Fails like [`JobTable::check`].
+    /// Enters a run for which `payer` pays into the table. Fails like [`Self::check_right`] and
+    /// [`JobTable::check`].
     pub(crate) fn list_run(
         &self,
         (node, id): RunKey,
         work: &Work,
         options: &RunOptions,
+        payer: AccountId,
     ) -> Result<ListedJob, Failure> {
+        let person = Person {
+            node,
+            token: options.origin.token,
+        };
+        let access = Access::of(work, payer, options.chain.caller);
+        self.check_right(person, &access)?;
+
         let (kind, program, needs) = match work {
             Work::Native(job) => {
                 let command = job.args.first().map_or("", String::as_str);
@@ -332,10 +384,8 @@ impl Executor {
             Work::Call(call) => (JobKind::Agent, call.name.to_string(), Capacity::default()),
         };
         self.job_table.enter(NewJob {
-            person: Person {
-                node,
-                token: options.origin.token,
-            },
+            person,
+            access: Some(access),
             kind,
             program,
             run: Some(id),
@@ -371,6 +421,7 @@ mod tests {
     fn call(gate: &StartGate, may_be_nested: bool) -> NewJob {
         NewJob {
             person: NodeId(1).into(),
+            access: None,
             kind: JobKind::Agent,
             program: String::new(),
             run: None,

@@ -133,6 +133,7 @@ impl Executor {
         let gate = StartGate::default();
         let mut listed = self.job_table.enter(NewJob {
             has_checkpoints: false,
+            access: None,
             person,
             kind: JobKind::Model,
             program: name.to_string(),

@@ -6,15 +6,12 @@ use std::time::Duration;
 
 use futures::future::OptionFuture;
 use mesh30k_ledger::codec::encode;
-use mesh30k_ledger::query;
-use mesh30k_ledger::types::{Hash, NodeId, Purpose};
+use mesh30k_ledger::types::{Hash, Purpose};
 use mesh30k_native::{CacheLease, FileQueries, NativeRun};
 use mesh30k_sandbox::{Grant, StartGate};
-use mesh30k_tasks_core::consent;
-use mesh30k_tasks_core::order::{RunId, native_module};
+use mesh30k_tasks_core::order::RunId;
 use mesh30k_tasks_core::person::Person;
 use mesh30k_tasks_core::queue::{Claim, GpuState};
-use mesh30k_types::agent_name::AgentName;
 use mesh30k_types::failure::Failure;
 use mesh30k_types::host_dir::HostDir;
 use mesh30k_types::native::{
@@ -24,7 +21,9 @@ use mesh30k_types::output::Exit;
 use tokio::sync::watch;
 
 use super::checkpoint::Importer;
-use super::{Archive, DialingJob, Executor, Finished, Inputs, LiveRun, RunOptions, check_listings};
+use super::{
+    Access, Archive, DialingJob, Executor, Finished, Inputs, LiveRun, RunOptions, check_listings,
+};
 use crate::meter::with_machine_usage;
 use crate::services::blocking;
 
@@ -57,22 +56,18 @@ impl Executor {
         person: Person,
     ) -> Result<NativeOffer, Failure> {
         let services = &self.services;
-        let requester = person.node;
         let is_foreign = self.is_foreign(person);
         wanted
             .check()
             .map_err(|error| Failure::invalid(error.to_string()))?;
-        // Consent comes first, because the other refusals describe the machine.
-        if let Some(submitter) = person.submitter() {
-            self.check_submitter(submitter)?;
+        let access = Access::Native {
+            needs_network: wanted.needs_network,
+            data: wanted.data.clone(),
+        };
+        self.check_right(person, &access)?;
+        if person.node == services.me() && person.token.is_some() {
+            self.check_confinement().await?;
         }
-        if requester != services.me() {
-            self.check_consent(requester)?;
-            self.check_network(wanted.needs_network)?;
-        } else if person.token.is_some() {
-            self.check_token_job(wanted.needs_network).await?;
-        }
-        self.kill_switch.check_module(native_module())?;
         self.data_sets.links(&wanted.data).await?;
         let needs = self.needs(&wanted.resources, is_foreign)?;
         let fingerprint = match &wanted.environment {
@@ -136,41 +131,6 @@ impl Executor {
             .map(drop)
     }
 
-    /// A member gains no host by submitting through another one.
-    fn check_submitter(&self, submitter: NodeId) -> Result<(), Failure> {
-        if self.services.ledger.reader().roster().is_removed(submitter)
-            || self.services.is_leaving(submitter)?
-        {
-            return Err(Failure::declined(
-                "the task's submitter was removed from the mesh",
-            ));
-        }
-        if submitter == self.services.me() {
-            Ok(())
-        } else {
-            self.check_consent(submitter)
-        }
-    }
-
-    /// Checks that this node's owner has agreed to run native jobs from another node.
-    pub(crate) fn check_consent(&self, requester: NodeId) -> Result<(), Failure> {
-        let services = &self.services;
-        let node = services
-            .node(requester)
-            .ok_or_else(|| Failure::unavailable("the requester is not registered"))?;
-        let member = services
-            .ledger
-            .reader()
-            .read(|state| query::member(state, requester))?;
-        let member = member.filter(|_| services.kind().is_membership_closed());
-        consent::check(
-            &services.native_settings.allow,
-            &services.account(),
-            &node.account,
-            member.as_ref(),
-        )
-    }
-
     pub(super) async fn run_native(
         &self,
         id: RunId,
@@ -183,10 +143,7 @@ impl Executor {
         let services = &self.services;
         let is_foreign = options.origin.is_foreign();
         if inputs.requester == services.me() && options.origin.token.is_some() {
-            self.check_token_job(job.needs_network).await?;
-            if let Some(submitter) = options.origin.token.and_then(AgentName::member) {
-                self.check_submitter(submitter)?;
-            }
+            self.check_confinement().await?;
         }
         let needs = self.needs(&job.resources, is_foreign)?;
         let priority = match options.origin.foreign_priority {

@@ -63,12 +63,6 @@ impl Executor {
         })
     }
 
-    /// Checks that this machine may run a native job for one of this node's tokens.
-    pub(super) async fn check_token_job(&self, needs_network: bool) -> Result<(), Failure> {
-        self.check_network(needs_network)?;
-        self.check_confinement().await
-    }
-
     /// Refuses a token's work on a machine where it could read the owner token.
     pub(crate) async fn check_confinement(&self) -> Result<(), Failure> {
         let enforcement = self.services.native.enforcement().await;
@@ -82,16 +76,5 @@ impl Executor {
             "the host cannot confine native jobs, and never runs those of its tokens unconfined; \
              its owner can see the remedy with `mesh30k doctor`",
         ))
-    }
-
-    /// Checks a job that is not the owner's against `native.network`.
-    pub(super) fn check_network(&self, needs_network: bool) -> Result<(), Failure> {
-        if needs_network && !self.services.native_settings.network {
-            return Err(Failure::declined(
-                "the host does not let jobs use the network; its owner can set `native.network` to \
-                 true",
-            ));
-        }
-        Ok(())
     }
 }

@@ -9,6 +9,7 @@ use mesh30k_p2p::PeerId;
 use mesh30k_runtime::access;
 use mesh30k_runtime::clock::monotonic;
 use mesh30k_tasks_core::attached::INPUT_BYTES_MAX;
+use mesh30k_tasks_core::caller::CallerKind;
 use mesh30k_tasks_core::order::{AgentCall, INLINE_BYTES_MAX, RunId, Work};
 use mesh30k_tasks_core::person::Person;
 use mesh30k_tasks_core::placement::PlacementError;
@@ -20,8 +21,7 @@ use tokio::time::timeout;
 use super::backing::Backing;
 use super::payment::PaymentTerms;
 use super::{Host, LEDGER_WAIT};
-use crate::attached::check_delegate;
-use crate::executor::Origin;
+use crate::executor::{Access, AgentAccess, Origin};
 use crate::kill_switch::before_start;
 use crate::services::now;
 use crate::wire::{INLINE_INPUTS_MAX, OrderPayment, RunOrder};
@@ -36,6 +36,8 @@ pub(super) struct AcceptedOrder {
 #[derive(Clone, Copy)]
 pub(super) struct Admission {
     pub(super) origin: Origin,
+    /// The account that pays, or the requester's if the run is free.
+    pub(super) payer: AccountId,
     /// `None` for a free run.
     pub(super) payment: Option<PaymentTerms>,
     is_own: bool,
@@ -43,9 +45,10 @@ pub(super) struct Admission {
 
 impl Admission {
     /// This node has checked its own order when it chose itself.
-    pub(super) const fn own(origin: Origin) -> Self {
+    pub(super) const fn own(origin: Origin, payer: AccountId) -> Self {
         Self {
             origin,
+            payer,
             payment: None,
             is_own: true,
         }
@@ -109,10 +112,12 @@ impl Host {
             })
         };
         let Some(payment) = &order.payment else {
+            self.check_right(from, order, from.account)?;
             self.check_free(from, order).await?;
             let origin = origin(from.account, order.purpose, order.reservation)?;
             return Ok(Admission {
                 origin,
+                payer: from.account,
                 payment: None,
                 is_own: false,
             });
@@ -142,7 +147,8 @@ impl Host {
         } = backing.escrow;
         // An existing run keeps the rate of its first order.
         let rate = if is_new {
-            self.check_paid(from.account, order, payment, payer)?
+            self.check_right(from, order, payer)?;
+            self.check_paid(from.account, order, payment)?
         } else {
             promise.rate
         };
@@ -156,6 +162,7 @@ impl Host {
         };
         Ok(Admission {
             origin: origin(payer, purpose, None)?,
+            payer,
             payment: Some(payment),
             is_own: false,
         })
@@ -214,8 +221,21 @@ impl Host {
             Err(obstacle) if order.chain.at_most_once => return Err(before_start(obstacle.into())),
             checked => checked?,
         }
-        self.executor.kill_switch.check_module(work.module())?;
         Ok(agent)
+    }
+
+    fn check_right(
+        &self,
+        from: &NodeRecord,
+        order: &RunOrder,
+        payer: AccountId,
+    ) -> Result<(), Failure> {
+        let person = Person {
+            node: from.id,
+            token: order.token,
+        };
+        let access = Access::of(&order.work, payer, order.chain.caller);
+        Ok(self.executor.check_right(person, &access)?)
     }
 
     /// Checks that this host does the work for nothing.
@@ -224,9 +244,6 @@ impl Host {
             return Err(Failure::declined(
                 "this work is not free, but the order names no escrow",
             ));
-        }
-        if self.is_removed(from.id)? {
-            return Err(Failure::declined("the requester was removed from the mesh"));
         }
         match &order.work {
             Work::Native(job) => {
@@ -249,8 +266,7 @@ impl Host {
             }
             Work::Call(call) => {
                 self.check_accepting()?;
-                self.agree_on_call(call, (order, Uftns::ZERO), from.account)
-                    .map(drop)
+                self.agree_on_call(call, Uftns::ZERO).map(drop)
             }
         }
     }
@@ -271,10 +287,9 @@ impl Host {
         requester: AccountId,
         order: &RunOrder,
         payment: &OrderPayment,
-        payer: AccountId,
     ) -> Result<Uftns, Failure> {
         self.check_accepting()?;
-        let rate = self.agree_on_rate(order, payment, payer)?;
+        let rate = self.agree_on_rate(order, payment)?;
         let least = order.work.price(rate, 0, None);
         let limit = payment.order.message.limit;
         if limit < least {
@@ -296,12 +311,7 @@ impl Host {
     }
 
     /// Checks that this host does the work at the order's rate. Returns the rate that it charges.
-    fn agree_on_rate(
-        &self,
-        order: &RunOrder,
-        payment: &OrderPayment,
-        payer: AccountId,
-    ) -> Result<Uftns, Failure> {
+    fn agree_on_rate(&self, order: &RunOrder, payment: &OrderPayment) -> Result<Uftns, Failure> {
         let services = &self.services;
         let offered = payment.order.message.rate;
         match &order.work {
@@ -318,7 +328,7 @@ impl Host {
                 let agreed = quoted.filter(|rate| *rate == offered);
                 agreed.ok_or_else(|| Failure::unavailable("the order has no valid quote"))
             }
-            Work::Call(call) => self.agree_on_call(call, (order, offered), payer),
+            Work::Call(call) => self.agree_on_call(call, offered),
             Work::Native(_) => Err(Failure::declined(
                 "native jobs are free, but the order names an escrow",
             )),
@@ -327,12 +337,7 @@ impl Host {
 
     /// Checks that an attached agent takes a call at the order's rate. Returns the rate that it
     /// charges.
-    fn agree_on_call(
-        &self,
-        call: &AgentCall,
-        (order, offered): (&RunOrder, Uftns),
-        caller: AccountId,
-    ) -> Result<Uftns, Failure> {
+    fn agree_on_call(&self, call: &AgentCall, offered: Uftns) -> Result<Uftns, Failure> {
         let services = &self.services;
         // The requester's registry may be a few seconds old, and another program may now have this
         // agent id.
@@ -343,11 +348,7 @@ impl Host {
         let absent =
             || Failure::absent(format!("{} is no longer attached at this price", call.name));
         let row = row.ok_or_else(absent)?;
-        self.check_caller(call.agent, call.name, caller)?;
-        if !order.chain.caller.has_owner_rights() {
-            // A requester would send a forbidden order again.
-            check_delegate(&row, &caller).map_err(|refusal| Failure::declined(refusal.detail))?;
-        }
+        services.attached.check_answers_text(call.agent)?;
         if call.input.size > INPUT_BYTES_MAX as u64 {
             return Err(Failure::invalid(format!(
                 "the input is larger than {INPUT_BYTES_MAX} bytes"
@@ -379,18 +380,16 @@ impl Host {
         &self,
         agent: AgentId,
         name: AgentName,
-        caller: AccountId,
+        caller: &NodeRecord,
     ) -> Result<(), Failure> {
-        let refusal = || {
-            Failure::declined(format!(
-                "the owner of {name} does not allow calls from account {caller}"
-            ))
-        };
-        self.services
-            .attached
-            .allows(agent, &caller)
-            .then_some(())
-            .ok_or_else(refusal)?;
+        let access = Access::Agent(AgentAccess {
+            agent,
+            name,
+            account: caller.account,
+            // Only the order says who on that node calls, so this refuses no kind of caller.
+            caller: CallerKind::Owner,
+        });
+        self.executor.check_right(caller.id.into(), &access)?;
         self.services.attached.check_answers_text(agent)
     }
 

@@ -37,6 +37,7 @@ use mesh30k_runtime::budget::KeyedBudget;
 use mesh30k_runtime::clock::monotonic;
 use mesh30k_runtime::shared_tick;
 use mesh30k_tasks_core::credit::Credit;
+use mesh30k_tasks_core::right::Refusal;
 use mesh30k_tasks_core::run::{
     Admitted, Applied, COMMANDS_MAX, Changes, Commands, HostAction, HostRuns, Limits, RunAtRisk,
     RunEvent, RunRef, StartTimes, Superseded, Watch,
@@ -161,8 +162,13 @@ impl Host {
         self: &Arc<Self>,
         batch: Commands<(RunOrder, Origin)>,
     ) -> Result<Applied, Superseded> {
-        let batch = batch
-            .map(|_, (order, origin)| Ok(AcceptedOrder::admitted(order, Admission::own(origin))));
+        let account = self.services.account();
+        let batch = batch.map(|_, (order, origin)| {
+            Ok(AcceptedOrder::admitted(
+                order,
+                Admission::own(origin, account),
+            ))
+        });
         self.on_commands(self.me(), batch)
     }
 
@@ -229,16 +235,19 @@ impl Host {
         self.table.lock().machine.at_risk()
     }
 
-    /// Applies the timeouts and ends the runs of removed members, until the node stops.
+    /// Applies the timeouts and ends the jobs whose right was withdrawn, until the node stops.
     pub(crate) async fn sweep(self: &Arc<Self>) {
         let mut timer = shared_tick::interval(SWEEP_EVERY);
-        while self
-            .services
-            .shutdown
-            .run_until_cancelled(timer.tick())
-            .await
-            .is_some()
-        {
+        let mut policy = self.services.mesh.freezes().watch();
+        loop {
+            tokio::select! {
+                biased;
+                () = self.services.shutdown.cancelled() => return,
+                Ok(()) = policy.changed() => {}
+                _ = timer.tick() => {}
+            }
+
+            self.executor.end_withdrawn_jobs();
             self.executor.sweep_reservations();
             let others: Vec<_> = self
                 .table
@@ -248,12 +257,12 @@ impl Host {
                 .filter(|node| *node != self.me())
                 .collect();
             for requester in others {
-                match self.is_removed(requester) {
-                    Ok(true) => self.update(requester, |machine| machine.on_removed(requester)),
-                    Ok(false) => self.note_presence(requester),
-                    Err(error) => {
-                        tracing::warn!(rate_limited = true, %error, "cannot check a requester's membership")
+                match self.services.check_member(requester) {
+                    // Nobody can collect its results.
+                    Err(Refusal::Withdrawn(_)) => {
+                        self.update(requester, |machine| machine.on_removed(requester))
                     }
+                    Ok(()) | Err(Refusal::Unknown(_)) => self.note_presence(requester),
                 }
             }
             // A watch that this does not wake learns of the changes when its hold ends.
@@ -402,12 +411,5 @@ impl Host {
         {
             self.table.lock().machine.on_present(requester, monotonic());
         }
-    }
-
-    /// Returns whether a node was removed. It may still be registered, until others have replaced
-    /// it as a validator.
-    fn is_removed(&self, node: NodeId) -> Result<bool, Failure> {
-        Ok(self.services.ledger.reader().roster().is_removed(node)
-            || self.services.is_leaving(node)?)
     }
 }

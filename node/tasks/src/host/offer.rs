@@ -161,7 +161,7 @@ impl Host {
             let caller = self.services.node(from);
             let caller =
                 caller.ok_or_else(|| Failure::unavailable("the requester is not registered"))?;
-            self.check_caller(agent, row.name, caller.account)?;
+            self.check_caller(agent, row.name, &caller)?;
         }
         let queued = row
             .queue_depth

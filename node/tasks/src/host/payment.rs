@@ -342,9 +342,7 @@ impl Host {
         requester: NodeId,
         order: &Order,
     ) -> Result<Option<Backing>, Failure> {
-        if self.is_removed(requester)? {
-            return Err(Failure::declined("the requester was removed from the mesh"));
-        }
+        self.services.check_member(requester)?;
         Ok(self
             .services
             .ledger

@@ -26,9 +26,6 @@ impl Host {
     }
 
     fn admit_reservation(&self, from: &NodeRecord, program: &OfferFor) -> Result<(), Failure> {
-        if self.is_removed(from.id)? {
-            return Err(Failure::declined("the requester was removed from the mesh"));
-        }
         self.check_enabled()?;
         match program {
             OfferFor::Native(_) => {
@@ -56,6 +53,6 @@ impl Host {
         let row = row.ok_or_else(|| {
             Failure::absent(format!("agent {agent} is not attached, or is not free"))
         })?;
-        self.check_caller(agent, row.name, from.account)
+        self.check_caller(agent, row.name, from)
     }
 }

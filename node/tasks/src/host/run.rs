@@ -20,7 +20,7 @@ use tokio::sync::watch;
 use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
 
-use super::admission::AcceptedOrder;
+use super::admission::{AcceptedOrder, Admission};
 use super::hold::Hold;
 use super::payment::{Payment, PaymentTerms};
 use super::results::RunResult;
@@ -120,7 +120,8 @@ impl Host {
         run
     }
 
-    /// Executes an order, unless the run is forgotten, denied or will not be paid.
+    /// Executes an order, unless the run is forgotten, denied or will not be paid. Each of these
+    /// kills its program at once, because nobody will get its files.
     async fn supervise(
         self: &Arc<Self>,
         run: &Run,
@@ -133,20 +134,12 @@ impl Host {
         let inline = std::mem::take(&mut order.inputs);
         let work = &order.work;
         let _running = order.agent.map(|agent| self.services.running.enter(agent));
-        let forgotten = async {
-            run.forgotten.cancelled().await;
-            // A native program gets its grace period, although nobody wants its files.
-            if matches!(work, Work::Native(_)) && !run.gate.withdraw() {
-                run.gate.stop();
-                pending::<()>().await;
-            }
-        };
         tokio::select! {
             biased;
-            () = forgotten => Err(Failure::unavailable("the run was cancelled")),
+            () = run.forgotten.cancelled() => Err(Failure::unavailable("the run was cancelled")),
             refusal = self.executor.kill_switch.enforce(order.agent, work, &run.gate) => Err(refusal),
             refusal = Box::pin(self.unpaid(run, work)) => Err(refusal),
-            result = Box::pin(self.execute(run, &order, inline, admission.origin)) => result,
+            result = Box::pin(self.execute(run, &order, inline, admission)) => result,
             never = Box::pin(self.report_progress(run, work)) => match never {},
         }
     }
@@ -191,7 +184,7 @@ impl Host {
         run: &Run,
         order: &RunOrder,
         inline: Vec<Vec<u8>>,
-        origin: Origin,
+        Admission { origin, payer, .. }: Admission,
     ) -> Result<RunResult, Failure> {
         let RunRef { requester, id, .. } = run.key;
         let work = &order.work;
@@ -205,7 +198,9 @@ impl Host {
             resume: order.resume,
             checkpoints: run.checkpoints.clone(),
         };
-        let mut listed = self.executor.list_run((requester, id), work, &options)?;
+        let mut listed = self
+            .executor
+            .list_run((requester, id), work, &options, payer)?;
         let started_us = monotonic_us();
         let _inline = self.store_inputs(run, inline).await?;
         let needed = work.with_checkpoint_as_input(order.resume);

@@ -70,7 +70,13 @@ impl Context {
         let peer = self.services.ledger.reader().roster().peer_of(node);
         let peer =
             peer.ok_or_else(|| CallError::Unreachable(format!("node {node} is not registered")))?;
-        if self.services.is_leaving(node)? {
+        if self
+            .services
+            .ledger
+            .reader()
+            .is_leaving(node)
+            .map_err(Failure::from)?
+        {
             return Err(CallError::Unreachable(format!(
                 "node {node} was removed from the mesh"
             )));

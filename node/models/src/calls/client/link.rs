@@ -97,7 +97,8 @@ impl Link {
         let peer = self.services.ledger.reader().roster().peer_of(host);
         let peer =
             peer.ok_or_else(|| LinkError::Unreachable("the node is not registered".to_owned()))?;
-        if self.services.is_leaving(host).map_err(LinkError::Refused)? {
+        let is_leaving = self.services.ledger.reader().is_leaving(host);
+        if is_leaving.map_err(|error| LinkError::Refused(error.into()))? {
             return Err(LinkError::Unreachable(
                 "the node was removed from the mesh".to_owned(),
             ));

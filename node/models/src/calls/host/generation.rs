@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use mesh30k_ledger::types::{AccountId, AgentId, Hash, NodeId, Skill};
+use mesh30k_ledger::types::{AccountId, AgentId, Hash, NodeId};
 use mesh30k_runtime::clock::{monotonic, monotonic_us};
 use mesh30k_runtime::telemetry::TaskOutcome;
 use mesh30k_sandbox::energy::Energy;
@@ -64,7 +64,6 @@ impl Generation {
             let end = tokio::select! {
                 biased;
                 refusal = host.executor.kill_switch.stopped(agent) => Err(refusal),
-                refusal = host.executor.kill_switch.denied(Skill::Infer.module()) => Err(refusal),
                 end = listed.unless_interrupted(self.generate(open, account)) => end,
             };
             self.change(|call| {

@@ -24,8 +24,7 @@ use mesh30k_runtime::request::Request as _;
 use mesh30k_runtime::supervise::spawn;
 use mesh30k_sandbox::StartGate;
 use mesh30k_tasks::Services;
-use mesh30k_tasks::attached::check_delegate;
-use mesh30k_tasks::engine::{Context, Executor, Host, NewJob};
+use mesh30k_tasks::engine::{Access, AgentAccess, Context, Executor, Host, NewJob};
 use mesh30k_tasks_core::attached::Usage;
 use mesh30k_tasks_core::credit::Credit;
 use mesh30k_tasks_core::models::{Load, ModelInfo, Upload, large_request_bytes};
@@ -153,8 +152,8 @@ impl ModelHost {
     ) -> Result<Bytes, Failure> {
         let unknown = || Failure::unavailable("the requester is not registered");
         let id = from.ok_or_else(unknown)?;
-        if id != self.services.me() && self.services.is_leaving(id)? {
-            return Err(Failure::declined("the requester was removed from the mesh"));
+        if id != self.services.me() {
+            self.services.check_member(id)?;
         }
         let node = || self.services.node(id).ok_or_else(unknown);
         Ok(match request {
@@ -258,6 +257,13 @@ impl ModelHost {
         id: CallId,
         mut open: Open,
     ) -> Result<(), Failure> {
+        let access = Access::Model(AgentAccess {
+            agent: open.terms.agent,
+            name: open.name,
+            account: from.account,
+            caller: open.caller,
+        });
+        self.executor.check_right(from.id.into(), &access)?;
         let slots = self.admit(from, &open)?;
         let upload = Upload::new(open.body_bytes as usize, &std::mem::take(&mut open.body))?;
         let mut state = self.state();
@@ -274,6 +280,7 @@ impl ModelHost {
         let listed = self.executor.job_table.enter(NewJob {
             has_checkpoints: false,
             person: from.id.into(),
+            access: Some(access),
             kind: JobKind::Model,
             program: open.name.to_string(),
             run: None,
@@ -328,12 +335,6 @@ impl ModelHost {
                 "{name} is no longer attached there, or has another price"
             ))
         })?;
-        if !services.attached.allows(agent, &from.account) {
-            let account = from.account;
-            return Err(Failure::forbidden(format!(
-                "the owner of {name} does not allow calls from account {account}"
-            )));
-        }
         if let Some(ModelInfo {
             id,
             kind: Some(kind),
@@ -342,9 +343,6 @@ impl ModelHost {
         {
             kind.check(&id, open.endpoint)
                 .map_err(|wrong| Failure::invalid(wrong.to_string()))?;
-        }
-        if !open.caller.has_owner_rights() {
-            check_delegate(&row, &from.account)?;
         }
         if services
             .mesh
@@ -358,9 +356,6 @@ impl ModelHost {
             )));
         }
         self.executor.kill_switch.check_agent(agent)?;
-        self.executor
-            .kill_switch
-            .check_module(Skill::Infer.module())?;
         Ok(row.slots.into())
     }
 
