@@ -50,6 +50,7 @@ use mesh30k_runtime::clock::monotonic;
 use mesh30k_runtime::private_file::FileError;
 use mesh30k_runtime::supervise::{spawn, spawn_restarted};
 use mesh30k_tasks::attached::{AttachError, AttachService};
+use mesh30k_tasks::engine::KillSwitch;
 use mesh30k_tasks::{Machine, Services, TaskHandle, blocking, now};
 use mesh30k_tasks_core::models::{ModelInfo, ModelState, agent_name_of};
 use mesh30k_types::agent_name::AgentName;
@@ -90,6 +91,7 @@ pub struct Serving(Arc<Shared>);
 struct Shared {
     services: Arc<Services>,
     machine: Machine,
+    kill_switch: Arc<KillSwitch>,
     agents: AttachService,
     calls: Models,
     data_dir: PathBuf,
@@ -120,6 +122,7 @@ impl Serving {
         let shared = Arc::new(Shared {
             services: Arc::clone(&tasks.context().services),
             machine: tasks.machine(),
+            kill_switch: Arc::clone(&tasks.context().executor.kill_switch),
             agents,
             calls,
             data_dir: data_dir.to_owned(),
@@ -401,15 +404,25 @@ impl Shared {
         }))
     }
 
-    /// Brings a model up to date with the settings and the last final block.
+    /// Fails if the safety policy denies the hash of a model's file.
+    fn check_not_denied(&self, spec: &Spec) -> Result<(), Failure> {
+        Ok(self.kill_switch.check_module(spec.listing.blob.hash)?)
+    }
+
+    /// Brings a model up to date with the settings, the safety policy and the last final block.
     fn refresh(&self, model: &ServedModel) {
-        if let Err(error) = model.update_spec(|| self.spec_of(&model.name)) {
+        let updated = model.update_spec(|| {
+            let spec = self.spec_of(&model.name)?;
+            Ok::<_, StateError>(spec.filter(|spec| self.check_not_denied(spec).is_ok()))
+        });
+        if let Err(error) = updated {
             tracing::error!(rate_limited = true, %error, "cannot read the listing of a model");
         }
     }
 
     /// Gives a model its agent, or updates the terms of the one that it has.
     async fn attach(self: &Arc<Self>, spec: Spec) -> Result<(), Failure> {
+        self.check_not_denied(&spec)?;
         let name = agent_name_of(&spec.listing.name)
             .map_err(|error| Failure::failed(error.to_string()))?;
         let Some(declared) = self.declaration(name, &spec) else {
@@ -524,8 +537,8 @@ impl Shared {
         let keeper = async {
             Box::pin(keeper::run(self, model)).await;
             model.log.note(
-                "no longer served, because its listing was closed, or the settings no longer \
-                 select it",
+                "no longer served, because its listing was closed, its file is denied, or the \
+                 settings no longer select it",
             );
             // The last answers are complete, but the host has yet to collect them from the agent.
             let collected = async {
