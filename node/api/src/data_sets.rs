@@ -11,6 +11,8 @@ use mesh30k_types::host_dir::DirName;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
+use crate::jobs::JobRow;
+
 /// Maximum number of data sets on one node.
 pub const DATA_SETS_MAX: usize = 64;
 /// Maximum number of paths in a [`DataSearch`].
@@ -25,6 +27,15 @@ pub struct DataSet {
     pub name: DirName,
     /// An absolute path.
     pub dir: PathBuf,
+}
+
+/// Response of `POST /v1/data-sets/{name}/remove`.
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
+pub struct RemovedDataSet {
+    pub name: DirName,
+    pub dir: PathBuf,
+    /// The jobs that the node has ended.
+    pub ended: Vec<JobRow>,
 }
 
 /// The body of `POST /v1/data-sets/search`.

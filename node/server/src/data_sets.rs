@@ -2,7 +2,7 @@
 
 use axum::Json;
 use axum::extract::State;
-use mesh30k_api::data_sets::{DataSearch, DataSet, MemberData, check_search};
+use mesh30k_api::data_sets::{DataSearch, DataSet, MemberData, RemovedDataSet, check_search};
 use mesh30k_api::routes;
 use mesh30k_types::failure::{Failure, FailureCode};
 use mesh30k_types::host_dir::DirName;
@@ -42,7 +42,10 @@ async fn add(State(state): State<ApiState>, Body(data_set): Body<DataSet>) -> An
         .map_err(refusal)
 }
 
-async fn remove(State(state): State<ApiState>, Segment(name): Segment<DirName>) -> Answer<DataSet> {
+async fn remove(
+    State(state): State<ApiState>,
+    Segment(name): Segment<DirName>,
+) -> Answer<RemovedDataSet> {
     state
         .member()?
         .tasks

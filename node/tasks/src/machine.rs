@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use mesh30k_api::data_sets::DataSet;
+use mesh30k_api::data_sets::{DataSet, RemovedDataSet};
 use mesh30k_api::diagnosis::{Finding, FindingKind, Severity};
 use mesh30k_api::jobs::{JobList, StoppedJobs, UncollectedResults};
 use mesh30k_api::resources::{OfferState, ResourceOffer};
@@ -130,8 +130,10 @@ impl Machine {
     ///
     /// # Errors
     /// Fails if there is no such data set, or the change cannot be stored.
-    pub async fn remove_data_set(&self, name: DirName) -> Result<DataSet, Failure> {
-        self.executor.data_sets.remove(name).await
+    pub async fn remove_data_set(&self, name: DirName) -> Result<RemovedDataSet, Failure> {
+        let DataSet { name, dir } = self.executor.data_sets.remove(name).await?;
+        let ended = self.executor.end_withdrawn_jobs();
+        Ok(RemovedDataSet { name, dir, ended })
     }
 
     /// Returns the most that a model can ever get here.

@@ -7,6 +7,7 @@ use clap::Subcommand;
 use mesh30k_api::data_sets::{DataSearch, DataSet};
 use mesh30k_api::routes;
 use mesh30k_client::ClientError;
+use mesh30k_terminal::count;
 use mesh30k_types::host_dir::DirName;
 use serde_json::json;
 
@@ -30,7 +31,7 @@ pub(crate) enum Data {
     /// List the data sets that your jobs can use, on all members.
     #[command(after_help = "Example: mesh30k node data list")]
     List,
-    /// Stop offering a data set; its files stay, and running jobs keep it.
+    /// Stop offering a data set, and end the jobs that use it; its files stay.
     #[command(after_help = "Example: mesh30k node data remove imagenet")]
     Remove {
         /// The name of the data set.
@@ -69,7 +70,11 @@ impl Data {
                     .client()?
                     .as_owner()?
                     .call(routes::REMOVE_DATA_SET.at(&name))?;
-                Ok(Output::new(&removed).with_line(format!("removed {name}")))
+                let mut out = Output::new(&removed).with_line(format!("removed {name}"));
+                if !removed.ended.is_empty() {
+                    out.line(format!("ended {}", count(removed.ended.len(), "job")));
+                }
+                Ok(out)
             }
         }
     }

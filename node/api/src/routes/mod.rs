@@ -192,7 +192,7 @@ routes! {
         with data_sets::DataSearch => Vec<data_sets::MemberData>;
     /// Stop offering a data set
     REMOVE_DATA_SET: POST "/v1/data-sets/{name}/remove", Administer,
-        at DirName => data_sets::DataSet;
+        at DirName => data_sets::RemovedDataSet;
     /// List the jobs that run or wait on this machine
     JOBS: GET "/v1/jobs", Administer => jobs::JobList;
     /// Stop jobs on this machine, so that they run again elsewhere
