@@ -12,7 +12,9 @@ use anyhow::{Context as _, Result};
 use clap::Args;
 use mesh30k_api::routes;
 use mesh30k_api::tokens::LoginAnswer;
+use mesh30k_client::ApiClient;
 use mesh30k_platform::control::protect_memory;
+use mesh30k_terminal::count;
 use serde_json::json;
 use url::Url;
 
@@ -39,7 +41,7 @@ pub(crate) struct Dashboard {
     /// Do not open a browser.
     #[arg(long)]
     no_open: bool,
-    /// Revoke all logins to the node's dashboard.
+    /// Revoke all logins to the node's dashboard, and cancel their unfinished tasks.
     #[arg(long, conflicts_with_all = ["url", "key"])]
     logout: bool,
 }
@@ -57,6 +59,20 @@ fn page_url(text: &str) -> Result<String, &'static str> {
     }
 }
 
+fn log_out(node: &ApiClient) -> Result<Output> {
+    let answer = node.call(routes::REVOKE_LOGINS)?;
+    let mut out = Output::new(&answer).with_line("all dashboard logins are revoked");
+    match answer.cancelled_tasks {
+        Some(0) => {}
+        Some(tasks) => out.line(format!("cancelled {}", count(tasks, "unfinished task"))),
+        None => out.note(
+            "The node is starting. To cancel the tasks of the logins, repeat this command once it \
+             is ready.",
+        ),
+    }
+    Ok(out)
+}
+
 impl Dashboard {
     pub(crate) fn run(self, session: &Session) -> Result<Output> {
         if !self.key.is_empty() {
@@ -64,8 +80,7 @@ impl Dashboard {
         }
         let node = session.home_node()?;
         if self.logout {
-            let answer = node.call(routes::REVOKE_LOGINS)?;
-            return Ok(Output::new(&answer).with_line("all dashboard logins are revoked"));
+            return log_out(&node);
         }
         let LoginAnswer { token, expires } = node.call(routes::LOG_IN)?;
         let url = format!(

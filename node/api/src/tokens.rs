@@ -104,23 +104,19 @@ pub struct JobRights {
     pub storage_bytes: Option<u64>,
 }
 
-/// Response of `POST /v1/tokens`.
+/// Response of `POST /v1/tokens` and `POST /v1/tokens/{name}/rotate`.
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct TokenAnswer {
     /// The token. It is returned only once; the node stores only its hash.
     pub token: String,
-    /// Number of unfinished tasks of revoked tokens with the same name, if any. The new token
-    /// cannot see them.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub earlier_tasks: Option<usize>,
 }
 
-/// Response of `POST /v1/tokens/{name}/revoke`.
+/// Response of `POST /v1/tokens/{name}/revoke` and `POST /v1/logins/revoke`.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct RevokeAnswer {
-    /// Number of queued and running tasks under the token's name. They continue until the owner
-    /// cancels them. It is unknown until the node has loaded its tasks.
-    pub unfinished_tasks: Option<usize>,
+    /// Number of queued and running tasks that the revocation has cancelled. It is absent if the
+    /// node has not loaded its tasks yet.
+    pub cancelled_tasks: Option<usize>,
 }
 
 /// One row of `GET /v1/tokens`.

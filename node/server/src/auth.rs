@@ -114,10 +114,7 @@ impl Auth {
                      token with `mesh30k node token use URL`",
                 ));
             }
-            None => {
-                "the token is unknown, expired or revoked (the tasks of a revoked token continue, \
-                 and the node's owner can read or cancel them)"
-            }
+            None => "the token is unknown, expired or revoked",
             Some(Scope::Jobs) if permission.is_granted_to(Scope::Owner) => {
                 return Err(ApiError::unauthorized("only the node's owner can do this"));
             }
@@ -243,7 +240,7 @@ fn pool_of(path: &str) -> Option<Pool> {
 }
 
 /// Refuses a request that is unauthorised or exceeds its caller's share, before its body is read. A
-/// long poll or a stream does not outlive its token.
+/// request, such as an upload or a model call, does not outlive its token. Neither does a stream.
 pub(super) async fn authorize(
     State(auth): State<Arc<Auth>>,
     mut request: Request,
@@ -278,7 +275,11 @@ pub(super) async fn authorize(
     request.extensions_mut().insert(Arc::clone(&share));
 
     let is_read = request.method() == Method::GET;
-    let response = Arc::clone(&share).scope(next.run(request)).await;
+    let response = tokio::select! {
+        biased;
+        response = Arc::clone(&share).scope(next.run(request)) => response,
+        () = Arc::clone(&auth).revoked(credential.clone(), identity) => return Err(ApiError::unauthorized(REVOKED)),
+    };
     if is_read && scope.is_some() && auth.identify(&credential) != identity {
         return Err(ApiError::unauthorized(REVOKED));
     }

@@ -27,6 +27,7 @@ pub(super) fn routes() -> Routes {
         .route(routes::TOKENS, list)
         .route(routes::CREATE_TOKEN, create)
         .route(routes::REVOKE_TOKEN, revoke)
+        .route(routes::ROTATE_TOKEN, rotate)
         .route(routes::LOG_IN, log_in)
         .route(routes::REVOKE_LOGINS, log_out_all)
         .route(routes::LOG_OUT, log_out)
@@ -47,51 +48,44 @@ async fn create(
     Body(request): Body<TokenRequest>,
 ) -> Answer<TokenAnswer> {
     let token = state.tokens().create(request)?;
-    let earlier_tasks = unfinished_tasks(&state, request.name)
-        .filter(|count| *count > 0 && request.name.member().is_none());
-    Ok(Json(TokenAnswer {
-        token,
-        earlier_tasks,
-    }))
+    Ok(Json(TokenAnswer { token }))
 }
 
-/// The token's tasks continue, because replacing a lost token must not destroy days of work.
+async fn rotate(
+    State(state): State<ApiState>,
+    Segment(name): Segment<AgentName>,
+) -> Answer<TokenAnswer> {
+    let token = state.tokens().rotate(name)?;
+    Ok(Json(TokenAnswer { token }))
+}
+
 async fn revoke(
     State(state): State<ApiState>,
     Segment(name): Segment<AgentName>,
 ) -> Answer<RevokeAnswer> {
     state.tokens().revoke(name)?;
-    Ok(Json(RevokeAnswer {
-        unfinished_tasks: unfinished_tasks(&state, name),
-    }))
-}
-
-/// Counts the queued and running tasks under a token's name. Returns `None` until the node has
-/// loaded its tasks.
-fn unfinished_tasks(state: &ApiState, name: AgentName) -> Option<usize> {
-    let statuses = state
-        .member()
-        .ok()?
-        .tasks
-        .list()
-        .into_iter()
-        .map(|task| task.status());
-    Some(
-        statuses
-            .filter(|status| status.token == Some(name) && !status.state.has_ended())
-            .count(),
-    )
+    let cancelled_tasks = match state.member() {
+        Ok(member) => Some(member.tasks.cancel_of_revoked_tokens().await?.len()),
+        // The node cancels them when it loads them.
+        Err(_) => None,
+    };
+    Ok(Json(RevokeAnswer { cancelled_tasks }))
 }
 
 async fn log_in(State(state): State<ApiState>) -> Answer<LoginAnswer> {
     Ok(Json(state.tokens().log_in(TimeMs(clock::wall_ms()))?))
 }
 
-async fn log_out_all(State(state): State<ApiState>) -> Answer<Accepted> {
+async fn log_out_all(State(state): State<ApiState>) -> Answer<RevokeAnswer> {
     state.tokens().log_out(None)?;
-    Ok(Json(Accepted {}))
+    let cancelled_tasks = match state.member() {
+        Ok(member) => Some(member.tasks.cancel_of_logins().await?.len()),
+        Err(_) => None,
+    };
+    Ok(Json(RevokeAnswer { cancelled_tasks }))
 }
 
+/// A browser that logs out leaves its tasks running, like a login that expires.
 async fn log_out(State(state): State<ApiState>, headers: HeaderMap) -> Answer<Accepted> {
     state.tokens().log_out(Some(token(&headers)))?;
     Ok(Json(Accepted {}))
@@ -101,7 +95,9 @@ impl From<TokenError> for ApiError {
     fn from(error: TokenError) -> Self {
         match error {
             TokenError::Unknown => Self::not_found(sentence(&error)),
-            TokenError::Taken(_) | TokenError::TooMany => Self::conflict(sentence(&error)),
+            TokenError::Taken(_) | TokenError::NoSecret(_) | TokenError::TooMany => {
+                Self::conflict(sentence(&error))
+            }
             TokenError::Limit { .. } => Self::refused(sentence(&error)),
             TokenError::Randomness(_) | TokenError::File(_) | TokenError::Store(_) => {
                 Self::internal(&error)

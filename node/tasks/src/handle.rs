@@ -126,6 +126,9 @@ pub fn start(services: Services, dir: &Path) -> Result<TaskHandle, StartError> {
         Arc::clone(&verifier),
         dir,
     )?);
+    spawn_restarted("revocations", Arc::clone(&tasks), |tasks| {
+        Box::pin(tasks.sweep_tokens())
+    });
     let tunnels = Arc::new(JobTunnels::new(Arc::clone(&tasks)));
     if services.kind().is_membership_closed() {
         let listener = services.tunnels().listen()?;
@@ -197,6 +200,22 @@ impl TaskHandle {
         submitted.await.map_err(|error| {
             TaskError::Unavailable(format!("the submission was interrupted: {error}"))
         })?
+    }
+
+    /// Cancels the unfinished tasks of revoked tokens without a grace period, and returns their ids.
+    ///
+    /// # Errors
+    /// Fails if a journal cannot be written.
+    pub async fn cancel_of_revoked_tokens(&self) -> Result<Vec<Hash>, TaskError> {
+        self.tasks.cancel_of_revoked_tokens().await
+    }
+
+    /// Does the same for the tasks of all dashboard logins.
+    ///
+    /// # Errors
+    /// Fails if a journal cannot be written.
+    pub async fn cancel_of_logins(&self) -> Result<Vec<Hash>, TaskError> {
+        self.tasks.cancel_of_logins().await
     }
 
     /// Runs the unfinished or failed parts of a task again.

@@ -126,7 +126,7 @@ impl Machine {
         .await
     }
 
-    /// Stops offering a data set. Running parts keep it.
+    /// Stops offering a data set, and ends the jobs that use it.
     ///
     /// # Errors
     /// Fails if there is no such data set, or the change cannot be stored.

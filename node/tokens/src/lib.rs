@@ -42,13 +42,16 @@ const LOGINS_MAX: usize = 64;
 /// Lifetime of a login token: seven days.
 const LOGIN_MS: u64 = 7 * 24 * 3_600_000;
 
-/// The hash of a token. Tokens are looked up and compared by this hash.
+/// The hash of a token's first secret. A rotation does not change it.
 pub type TokenId = Hash;
 
 #[derive(Clone, Serialize, Deserialize)]
 struct Spender {
     #[serde(flatten)]
     grant: TokenRequest,
+    /// The hash of the secret that has replaced the first one.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    rotated: Option<Hash>,
     #[serde(skip)]
     spending: Spending,
 }
@@ -64,7 +67,11 @@ struct Spending {
 impl Spender {
     fn new(grant: TokenRequest) -> Self {
         let spending = Spending::default();
-        Self { grant, spending }
+        Self {
+            grant,
+            rotated: None,
+            spending,
+        }
     }
 
     const fn row(&self) -> TokenRow {
@@ -116,6 +123,8 @@ pub enum TokenError {
          `mesh30k node token revoke {0}`"
     )]
     Taken(AgentName),
+    #[error("{0} has no secret to rotate, because it is the token of a member or of an agent")]
+    NoSecret(AgentName),
     #[error("a node can have at most {TOKENS_MAX} tokens; revoke one first")]
     TooMany,
     #[error(
@@ -188,6 +197,15 @@ fn spent_after(row: &TokenRow, wanted: Uftns) -> Result<Uftns, TokenError> {
             wanted,
             left,
         })
+}
+
+/// Reads what the spending tokens in `folder` may do, while the node is stopped.
+pub fn stored_grants(folder: &Path) -> Result<BTreeMap<TokenId, TokenRequest>, FileError> {
+    let spenders: Spenders = private_file::load(&folder.join(FILE))?;
+    Ok(spenders
+        .into_iter()
+        .map(|(id, spender)| (id, spender.grant))
+        .collect())
 }
 
 /// Reads the spending tokens, and deletes the spending of those that were revoked.
@@ -286,8 +304,12 @@ impl Tokens {
 
     /// Returns the id of `token` if it is a spending token.
     pub fn spender(&self, token: &str) -> Option<TokenId> {
-        let id = id_of(token);
-        self.spenders.lock().contains_key(&id).then_some(id)
+        let hash = id_of(token);
+        self.spenders
+            .lock()
+            .iter()
+            .find(|(id, spender)| spender.rotated.unwrap_or(**id) == hash)
+            .map(|(id, _)| *id)
     }
 
     /// Returns the caller for the requests of an authenticated member, if the owner has added a
@@ -311,6 +333,11 @@ impl Tokens {
         Some(JobRights {
             storage_bytes: row.jobs?.storage_bytes.or(default_bytes),
         })
+    }
+
+    /// Returns the ids of all spending tokens.
+    pub fn ids(&self) -> Vec<TokenId> {
+        self.spenders.lock().keys().copied().collect()
     }
 
     /// Returns all spending tokens, sorted by name.
@@ -397,6 +424,28 @@ impl Tokens {
         let mut batch = Batch::default();
         batch.delete(Table::Spending, &id.0);
         self.store.write(batch)
+    }
+
+    /// Gives the token called `name` a new secret, and returns that. The old one stops working. The
+    /// token keeps its rights, its spending and its tasks.
+    ///
+    /// # Errors
+    /// Returns [`TokenError`] if the token is unknown or has no secret, or the change cannot be
+    /// saved.
+    pub fn rotate(&self, name: AgentName) -> Result<String, TokenError> {
+        let token = fresh()?;
+        self.change(|spenders| {
+            let (id, spender) = spenders
+                .iter_mut()
+                .find(|(_, it)| it.grant.name == name)
+                .ok_or(TokenError::Unknown)?;
+            if name.member().is_some() || *id == Self::of_agent(name) {
+                return Err(TokenError::NoSecret(name));
+            }
+            spender.rotated = Some(id_of(&token));
+            Ok(())
+        })?;
+        Ok(token)
     }
 
     /// Revokes the spending token called `name`.

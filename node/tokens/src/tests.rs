@@ -150,8 +150,18 @@ fn limit_survives_restart_and_secret_is_not_stored() {
     ));
     assert_eq!(tokens.row(id).unwrap().model_calls, model_calls);
     assert!(!tokens.is_owner(&token) && !tokens.is_owner(""));
+
+    let rotated = tokens.rotate(name).unwrap();
+    let tokens = disk.open();
+    assert_eq!(
+        [&token, &rotated].map(|secret| tokens.spender(secret)),
+        [None, Some(id)]
+    );
+    assert_eq!(tokens.row(id).unwrap().spent_uftns, Uftns(7));
+    assert_eq!(stored_grants(disk.dir.path()).unwrap()[&id].name, name);
+
     tokens.revoke(name).unwrap();
-    assert_eq!(tokens.spender(&token), None);
+    assert_eq!(tokens.spender(&rotated), None);
 }
 
 #[test]

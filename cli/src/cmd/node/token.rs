@@ -76,7 +76,13 @@ pub(crate) enum Token {
     /// List tokens and their usage.
     #[command(after_help = "Example: mesh30k node token list")]
     List,
-    /// Revoke a token; its tasks continue until you cancel them.
+    /// Rotate a lost token: print a new secret for it, and keep its tasks and its limits.
+    #[command(after_help = "Example: mesh30k node token rotate bob")]
+    Rotate {
+        /// Name of the token.
+        name: AgentName,
+    },
+    /// Revoke a token, and cancel its unfinished tasks at once.
     #[command(after_help = "Example: mesh30k node token revoke editor")]
     Revoke { name: AgentName },
     /// Print the owner token, which gives full access to the node's API.
@@ -123,11 +129,11 @@ impl Token {
             }
             Self::Use { url } => save(session, &url),
             Self::List => list(session, &owner()?),
+            Self::Rotate { name } => rotate(&owner()?, name),
             Self::Revoke { name } => revoke(session, &owner()?, name),
             Self::Owner => {
                 let answer = TokenAnswer {
                     token: owner()?.token()?,
-                    earlier_tasks: None,
                 };
                 Ok(Output::new(&answer).with_line(answer.token))
             }
@@ -191,13 +197,6 @@ fn add(session: &Session, owner: &ApiClient, request: TokenRequest) -> Result<Ou
         ));
         out.hint(format_args!("  mesh30k node token use {}", owner.base()));
     }
-    if let Some(tasks) = answer.earlier_tasks {
-        out.note(format_args!(
-            "A revoked token of this name has {}, which the new token cannot see; run \
-             `mesh30k task list --person {name}`.",
-            count(tasks, "unfinished task")
-        ));
-    }
     Ok(out)
 }
 
@@ -252,6 +251,17 @@ fn list(session: &Session, owner: &ApiClient) -> Result<Output> {
     Ok(out)
 }
 
+fn rotate(owner: &ApiClient, name: AgentName) -> Result<Output> {
+    let answer = owner.call(routes::ROTATE_TOKEN.at(&name))?;
+    let mut out = Output::new(&answer);
+    out.hint(format_args!(
+        "The old secret of {name} no longer works, and its tasks continue. The new one is shown \
+         only once."
+    ));
+    out.line(answer.token);
+    Ok(out)
+}
+
 fn revoke(session: &Session, owner: &ApiClient, name: AgentName) -> Result<Output> {
     let is_token = owner
         .call(routes::TOKENS)?
@@ -266,14 +276,15 @@ fn revoke(session: &Session, owner: &ApiClient, name: AgentName) -> Result<Outpu
     let answer = owner.call(routes::REVOKE_TOKEN.at(&name))?;
     let mut out =
         Output::new(&answer).with_line(format!("{} is revoked", session.token_label(name)));
-    let tasks = match answer.unfinished_tasks {
-        Some(0) => return Ok(out),
-        Some(tasks) => count(tasks, "unfinished task"),
-        None => "unfinished tasks, if it has any,".to_owned(),
-    };
-    out.note(format_args!(
-        "Its {tasks} will continue, and only you can read the results. To cancel the work, run \
-         `mesh30k task cancel --person {name}`."
-    ));
+    match answer.cancelled_tasks {
+        Some(0) => {}
+        Some(tasks) => {
+            out.line(format!("cancelled {}", count(tasks, "unfinished task")));
+            out.hint(format_args!(
+                "Only you can read the finished parts; see `mesh30k task list --person {name}`."
+            ));
+        }
+        None => out.note("The node is starting. It will cancel the token's unfinished tasks."),
+    }
     Ok(out)
 }

@@ -109,12 +109,14 @@ routes! {
     TOKENS: GET "/v1/tokens", Administer => Vec<tokens::TokenRow>;
     /// Create a spending token
     CREATE_TOKEN: POST "/v1/tokens", Administer, with tokens::TokenRequest => tokens::TokenAnswer;
-    /// Revoke a token
+    /// Give a token a new secret
+    ROTATE_TOKEN: POST "/v1/tokens/{name}/rotate", Administer, at AgentName => tokens::TokenAnswer;
+    /// Revoke a token, and cancel its tasks
     REVOKE_TOKEN: POST "/v1/tokens/{name}/revoke", Administer, at AgentName => tokens::RevokeAnswer;
     /// Create a login token for the dashboard
     LOG_IN: POST "/v1/logins", Administer => tokens::LoginAnswer;
-    /// Revoke all login tokens
-    REVOKE_LOGINS: POST "/v1/logins/revoke", Administer => work::Accepted;
+    /// Revoke all login tokens, and cancel their tasks
+    REVOKE_LOGINS: POST "/v1/logins/revoke", Administer => tokens::RevokeAnswer;
     /// Revoke the login token that this request carries
     LOG_OUT: POST "/v1/logout", Operate => work::Accepted;
     /// Get this token's spending limit and spending

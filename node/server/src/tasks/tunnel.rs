@@ -6,7 +6,7 @@ use std::io;
 use axum::Extension;
 use axum::extract::{FromRequestParts, State};
 use axum::http::request::Parts;
-use axum::http::{StatusCode, header};
+use axum::http::{HeaderMap, StatusCode, header};
 use axum::response::{IntoResponse as _, Response};
 use hyper::upgrade::OnUpgrade;
 use hyper_util::rt::TokioIo;
@@ -19,6 +19,7 @@ use mesh30k_types::connectivity::{Target, UPGRADE_PROTOCOL};
 use mesh30k_types::failure::{Failure, FailureCode};
 
 use super::find;
+use crate::bearer::token;
 use crate::extract::{Body, Params, Segments};
 use crate::problem::ApiError;
 use crate::state::ApiState;
@@ -46,35 +47,29 @@ pub(super) async fn open(
     Extension(caller): Extension<Caller>,
     Segments((id, part)): Segments<(String, u32)>,
     Params(TunnelParams { via }): Params<TunnelParams>,
+    headers: HeaderMap,
     Upgrade(upgrade): Upgrade,
     Body(target): Body<Target>,
 ) -> Result<Response, ApiError> {
     let tunnels = state.member()?.tasks.tunnels();
-    let (opened, task) = match (via, caller) {
-        (None, _) => {
-            let task = own_task(&state, caller, &id)?;
-            (
-                Box::pin(tunnels.open(&task, part, target)).await,
-                Some(task),
-            )
-        }
+    let opened = match (via, caller) {
+        (None, _) => Box::pin(tunnels.open(&own_task(&state, caller, &id)?, part, target)).await,
         (Some(member), Caller::Owner) => {
             let id = id
                 .parse()
                 .map_err(|_| ApiError::bad_request("with `via`, give the task's complete id"))?;
-            (
-                Box::pin(tunnels.open_via(NodeId(member), id, part, target)).await,
-                None,
-            )
+            Box::pin(tunnels.open_via(NodeId(member), id, part, target)).await
         }
         (Some(_), _) => return Err(ApiError::unauthorized("only the node's owner can do this")),
     };
     let tunnel = opened.map_err(problem)?;
+    let tokens = state.tokens().clone();
     let relayed = async move {
         let client = TokioIo::new(upgrade.await.map_err(io::Error::other)?);
+        // The task outlives a rotation of its token, but the holder of the old secret must leave.
         tunnel
             .splice(client, || {
-                task.as_ref().is_none_or(Task::has_valid_submitter)
+                caller.has_owner_rights() || tokens.spender(token(&headers)).is_some()
             })
             .await
     };

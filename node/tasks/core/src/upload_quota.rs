@@ -39,8 +39,6 @@ pub struct UploadQuota {
     counted: BTreeMap<BlobRef, u64>,
     /// The bytes of `counted` and of all reservations.
     used_bytes: u64,
-    /// The limit that the token had when it was last seen.
-    last_limit_bytes: Option<u64>,
 }
 
 impl UploadQuota {
@@ -107,13 +105,6 @@ impl UploadQuota {
         })
     }
 
-    /// Returns the token's limit. `current_bytes` is `None` for a revoked token, whose tasks keep
-    /// the last known limit.
-    pub fn remember_limit(&mut self, current_bytes: Option<u64>) -> Option<u64> {
-        self.last_limit_bytes = current_bytes.or(self.last_limit_bytes);
-        self.last_limit_bytes
-    }
-
     pub const fn is_unused(&self) -> bool {
         self.used_bytes == 0
     }
@@ -177,13 +168,6 @@ mod tests {
         fn is_protected(&self, blob: &BlobRef) -> bool {
             self.0.contains(blob)
         }
-    }
-
-    #[test]
-    fn revoked_token_keeps_its_limit() {
-        let mut quota = UploadQuota::default();
-        let limits = [None, Some(LIMIT_BYTES), None].map(|current| quota.remember_limit(current));
-        assert_eq!(limits, [None, Some(LIMIT_BYTES), Some(LIMIT_BYTES)]);
     }
 
     #[test]

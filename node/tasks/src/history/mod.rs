@@ -10,6 +10,7 @@ use mesh30k_api::tasks::{CancelRequest, PartRow, PartStatus, TaskFilter, TaskPag
 use mesh30k_ledger::types::{Hash, TimeMs};
 use mesh30k_tasks_core::caller::{Caller, Payer};
 use mesh30k_tasks_core::models::CallRecord;
+use mesh30k_tasks_core::record::Event;
 use mesh30k_tasks_core::status::{TaskState, TaskStatus, TimelineEntry};
 
 use self::call_log::CallLog;
@@ -61,7 +62,9 @@ impl History {
     /// cannot be written.
     pub async fn cancel(self, request: CancelRequest) -> Result<Vec<Hash>, TaskError> {
         let tasks = Arc::clone(&self.tasks);
-        tasks.cancel(move || self.select(&request)).await
+        tasks
+            .cancel(Event::Cancelling, move || self.select(&request))
+            .await
     }
 
     /// Returns the status of an entry.

@@ -25,16 +25,17 @@ const ENDING_MAX: usize = 32;
 const END_WAIT: Duration = Duration::from_secs(1);
 
 impl Tasks {
-    /// Cancels the open tasks among those that `select` returns. Returns their ids once that is on
-    /// disk.
+    /// Cancels the open tasks among those that `select` returns, with `event`. Returns their ids
+    /// once that is on disk.
     pub(crate) async fn cancel(
         &self,
+        event: Event,
         select: impl FnOnce() -> Result<Vec<Task>, TaskError> + Send + 'static,
     ) -> Result<Vec<Hash>, TaskError> {
         let tasks = self
             .context()
             .backlog
-            .paused(blocking(move || select().map(mark)))
+            .paused(blocking(move || select().map(|tasks| mark(tasks, &event))))
             .await?;
         let ids: Vec<_> = tasks.iter().map(|task| task.0.task.id()).collect();
         let outcomes: Vec<_> = stream::iter(tasks)
@@ -56,7 +57,7 @@ impl Tasks {
 }
 
 /// Marks the open tasks as cancelled, and returns them. This function blocks.
-fn mark(mut tasks: Vec<Task>) -> Vec<Task> {
+fn mark(mut tasks: Vec<Task>, event: &Event) -> Vec<Task> {
     tasks.sort_by_key(|task| (task.submission().sequence, task.0.task.id()));
     tasks.dedup_by_key(|task| task.0.task.id());
     tasks.retain(|task| task.0.task.record().ended().is_none());
@@ -64,7 +65,7 @@ fn mark(mut tasks: Vec<Task>) -> Vec<Task> {
     tasks.sort_by_cached_key(|task| task.0.task.shown(TaskState::Running) == TaskState::Running);
     for Task(Funding { task, .. }) in &tasks {
         if !task.record().is_cancelling() {
-            task.log(Event::Cancelling);
+            task.log(event.clone());
         }
     }
     tasks

@@ -85,7 +85,7 @@ pub(super) async fn wait(funding: &Funding, admission: &mut Admission) {
     };
     let outcome = tokio::select! {
         biased;
-        () = task.cancelled() => Err((TaskState::Cancelled, None)),
+        () = task.cancelled() => Err((TaskState::Cancelled, task.record().revocation().cloned())),
         outcome = unblocked => outcome,
     };
     tracing::debug!(task = %task.id().short(), ?outcome, "stopped waiting for dependencies");

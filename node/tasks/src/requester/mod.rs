@@ -42,6 +42,7 @@ mod queue_state;
 mod refund;
 mod resume;
 mod retention;
+mod revocation;
 mod run_funds;
 mod secret_file;
 mod stored_outbox;

@@ -300,6 +300,10 @@ impl Tasks {
         self.lock().insert(task.0.task.id(), task.clone());
         *task.0.task.dependencies.lock() = dependencies;
         task.enqueue(admission).await;
+        // A revocation during the submission has not seen the task.
+        if task.is_token_revoked() {
+            self.cancel_of_revoked_tokens().await?;
+        }
         Ok(task)
     }
 

@@ -7,7 +7,7 @@ use mesh30k_ledger::types::Uftns;
 use mesh30k_tasks_core::caller::{Caller, Payer};
 use mesh30k_tasks_core::record::Submission;
 use mesh30k_tasks_core::spec::{MAX_COST_DEFAULT, Program, TaskSpec};
-use mesh30k_tokens::{TokenId, Tokens};
+use mesh30k_tokens::{TokenError, TokenId, Tokens};
 use mesh30k_types::agent_name::AgentName;
 use mesh30k_types::blob::BlobRef;
 
@@ -43,6 +43,17 @@ pub(super) fn authorize(
     spec: &mut TaskSpec,
 ) -> Result<Option<AgentName>, TaskError> {
     let row = services.tokens.row(token);
+    // Only an agent that may spend nothing has no row. Any other token has just been revoked.
+    if row.is_none()
+        && services
+            .attached
+            .rows()
+            .iter()
+            .all(|agent| Tokens::of_agent(agent.name) != token)
+    {
+        return Err(TokenError::Unknown.into());
+    }
+
     let is_native = matches!(spec.program, Program::Native(_));
     let options = &mut spec.options;
     if is_native && row.is_none_or(|row| row.jobs.is_none()) {

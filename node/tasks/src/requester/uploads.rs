@@ -259,9 +259,8 @@ impl Uploads {
         let default_bytes = self.default_limit_bytes();
         let mut state = self.state();
         let quota = state.quota(token);
-        // The token may be revoked before its task starts.
-        let limit_bytes = quota
-            .remember_limit(rights.and_then(|rights| rights.storage_bytes))
+        let limit_bytes = rights
+            .and_then(|rights| rights.storage_bytes)
             .unwrap_or(default_bytes);
         let refusal = if rights.is_some() {
             UploadError::Quota
@@ -280,8 +279,7 @@ impl Uploads {
         self.state().quota(token).count(output, self);
     }
 
-    /// Checks that a token's unread outputs leave room for another run. The tasks of a revoked
-    /// token continue within its limit, or after a restart within the default one.
+    /// Checks that a token's unread outputs leave room for another run.
     pub(super) fn check_outputs(&self, token: TokenId) -> Result<(), UploadError> {
         let own_bytes = self
             .tokens
@@ -290,7 +288,7 @@ impl Uploads {
         let default_bytes = self.default_limit_bytes();
         let mut state = self.state();
         let quota = state.quota(token);
-        let limit_bytes = quota.remember_limit(own_bytes).unwrap_or(default_bytes);
+        let limit_bytes = own_bytes.unwrap_or(default_bytes);
         Ok(quota.check_hard_limit(limit_bytes, self)?)
     }
 

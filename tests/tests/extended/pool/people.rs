@@ -142,7 +142,7 @@ fn other_users_run_jobs_with_their_own_files_and_see_only_their_own() {
     jobs_are_confined_and_bounded(&ana, &bob);
     blobs_are_private(&ana.api(), &client);
     tasks_are_private(&ana, &bob);
-    revocation_loses_no_task(&mut ana, &bob, &client);
+    revocation_ends_access_and_tasks(&mut ana, &bob, &client);
 }
 
 #[test]
@@ -319,19 +319,14 @@ fn tasks_are_private(ana: &Member, bob: &User) {
     assert_ne!(eve.ok(cached), bob.ok(cached));
 }
 
-fn revocation_loses_no_task(ana: &mut Member, bob: &User, client: &ApiClient) {
+fn revocation_ends_access_and_tasks(ana: &mut Member, bob: &User, client: &ApiClient) {
     let id = bob.ok("mesh30k run --detach -- sleep 600");
     let dana = ana
         .api()
         .with_token(&ok(ana, "mesh30k node token add dana --jobs"));
     let uploaded = dana.put_blob_bytes(b"kept").unwrap();
     bob.is_refused("mesh30k node jobs", "only the node's owner");
-    exits(
-        ana,
-        0,
-        "mesh30k node token revoke bob",
-        &["1 unfinished task", "task cancel --person bob"],
-    );
+    assert!(ok(ana, "mesh30k node token revoke bob").contains("cancelled 1 unfinished task"));
     bob.is_refused("mesh30k task list", "revoked");
     bob.is_refused("mesh30k task list", "no longer valid");
     bob.is_refused(LIST_WITH_SDK, "revoked");
@@ -340,12 +335,7 @@ fn revocation_loses_no_task(ana: &mut Member, bob: &User, client: &ApiClient) {
     ana.resume();
     ana.wait_ready();
     assert_eq!(dana.find_blob(&uploaded.hash).unwrap(), Some(uploaded));
-    let added = exits(
-        ana,
-        0,
-        "mesh30k node token add bob --jobs",
-        &["1 unfinished task"],
-    );
+    let added = exits(ana, 0, "mesh30k node token add bob --jobs", &[]);
     assert!(
         client.find_task(&id).is_err()
             && ana
@@ -354,7 +344,6 @@ fn revocation_loses_no_task(ana: &mut Member, bob: &User, client: &ApiClient) {
                 .find_task(&id)
                 .is_err()
     );
-    ok(ana, "mesh30k task cancel --person bob");
     exits(
         ana,
         MESH_FAILED,

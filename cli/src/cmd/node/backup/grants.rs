@@ -2,7 +2,7 @@
 //! cannot know which of them were revoked later, so a restore revokes all that the owner does not
 //! keep.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::io::{self, IsTerminal as _};
 use std::net::SocketAddr;
 use std::path::Path;
@@ -35,7 +35,6 @@ use crate::output::note;
 
 const ATTACHED_DIR: &str = "attached";
 const TASKS_DIR: &str = "tasks";
-const TOKENS_FILE: &str = "tokens.json";
 /// The values of `--keep` that are not the name of a grant.
 const ALL: &str = "all";
 const NONE: &str = "none";
@@ -274,8 +273,7 @@ fn list_members(dir: &Path, config: &Config, grants: &mut Vec<Grant>) -> Result<
 fn list_tokens_and_approvals(dir: &Path, now: TimeMs) -> Result<Vec<Grant>> {
     let folder = dir.join(ATTACHED_DIR);
     let mut grants = Vec::new();
-    let tokens: BTreeMap<Hash, TokenRequest> = private_file::load(&folder.join(TOKENS_FILE))?;
-    for (id, TokenRequest { name, jobs, .. }) in tokens {
+    for (id, TokenRequest { name, jobs, .. }) in mesh30k_tokens::stored_grants(&folder)? {
         // An agent's spending limit has no secret.
         if id != Tokens::of_agent(name) {
             let rights = if jobs.is_some() {

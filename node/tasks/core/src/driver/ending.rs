@@ -32,15 +32,17 @@ impl<E: Effects> Driver<'_, E> {
             return;
         }
         self.state = State::Ending(cause);
+        // In a grace period, a job could still use the right that was withdrawn.
+        let has_grace = self.submission.is_native() && self.effects.record().revocation().is_none();
         let waiting = self.effects.record().waiting().clone();
         for part in waiting {
             for run in self.unfollowed_runs(part) {
-                if !self.resume_to_stop(&run) {
+                if !(has_grace && self.resume_to_stop(&run)) {
                     self.effects.release(run.on.host, run.id);
                 }
             }
         }
-        let how = if self.submission.is_native() {
+        let how = if has_grace {
             Interruption::Stop
         } else {
             Interruption::Abort
@@ -65,7 +67,12 @@ impl<E: Effects> Driver<'_, E> {
             self.finish(part, *result, run);
         }
         let failure = match cause {
-            Cause::Cancelled => return Some((TaskState::Cancelled, None)),
+            Cause::Cancelled => {
+                return Some((
+                    TaskState::Cancelled,
+                    self.effects.record().revocation().cloned(),
+                ));
+            }
             Cause::Complete => self.effects.record().failure_of_parts(),
             Cause::TimedOut(timeout) if self.is_group() => self.time_out_group(&timeout),
             // The timeout has stopped nothing. For example, the results have waited while this node
@@ -121,7 +128,7 @@ impl<E: Effects> Driver<'_, E> {
     /// Follows a native run again, because its host may have its result. Returns `false` if that is
     /// not possible.
     fn resume_to_stop(&mut self, run: &PlacedRun) -> bool {
-        let Some(order) = run.free.filter(|_| self.submission.is_native()) else {
+        let Some(order) = run.free else {
             return false;
         };
         let target = Target::resumed(run.on, order);

@@ -356,6 +356,11 @@ pub enum Event {
     },
     /// A client asked to cancel the task. It ends once the payments in progress are complete.
     Cancelling,
+    /// The submitter's right was withdrawn. Like [`Self::Cancelling`], but the runs are killed
+    /// without a grace period.
+    Revoked {
+        reason: Failure,
+    },
     Ended {
         state: TaskState,
         failure: Option<Failure>,

@@ -59,6 +59,13 @@ pub struct FalseReceipt {
     pub output: Option<Hash>,
 }
 
+/// Why a task is being cancelled.
+#[derive(Clone, Debug, PartialEq, Eq)]
+enum Cancellation {
+    Requested,
+    Revoked(Failure),
+}
+
 /// Everything that the requester's node knows about a task.
 #[derive(Clone, Debug)]
 pub struct TaskRecord {
@@ -96,7 +103,7 @@ pub struct TaskRecord {
     /// `None` until the task's dependencies have succeeded.
     inherited: Option<Inherited>,
     is_deferred: bool,
-    is_cancelling: bool,
+    cancellation: Option<Cancellation>,
     is_settled: bool,
     is_read: bool,
     max_cost: Uftns,
@@ -148,7 +155,7 @@ impl TaskRecord {
             ended: None,
             inherited: spec.options.after.is_empty().then(Inherited::default),
             is_deferred: spec.options.within_ms.is_some(),
-            is_cancelling: false,
+            cancellation: None,
             is_settled: false,
             is_read: false,
             max_cost: submission.max_cost,
@@ -304,7 +311,8 @@ impl TaskRecord {
                     },
                 );
             }
-            Event::Cancelling => self.is_cancelling = true,
+            Event::Cancelling => self.cancellation = Some(Cancellation::Requested),
+            Event::Revoked { reason } => self.cancellation = Some(Cancellation::Revoked(reason)),
             Event::Ended { state, failure } => self.on_ended(at, state, failure),
             Event::Settled => {
                 self.is_settled = true;
@@ -436,9 +444,17 @@ impl TaskRecord {
         self.inherited.as_ref()
     }
 
-    /// Returns whether a client has asked to cancel the task.
+    /// Returns whether a client has asked to cancel the task, or its right was withdrawn.
     pub const fn is_cancelling(&self) -> bool {
-        self.is_cancelling
+        self.cancellation.is_some()
+    }
+
+    /// Returns why the submitter's right was withdrawn, if that cancels the task.
+    pub const fn revocation(&self) -> Option<&Failure> {
+        match &self.cancellation {
+            Some(Cancellation::Revoked(reason)) => Some(reason),
+            Some(Cancellation::Requested) | None => None,
+        }
     }
 
     pub const fn is_settled(&self) -> bool {
@@ -697,7 +713,7 @@ impl TaskRecord {
         self.started = at;
         self.ended = None;
         self.is_deferred = false;
-        self.is_cancelling = false;
+        self.cancellation = None;
         self.is_settled = false;
         self.is_read = false;
         self.reason = None;

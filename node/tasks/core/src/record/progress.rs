@@ -224,7 +224,7 @@ impl TaskRecord {
         parts.retain(|_, count| *count > 0);
 
         let is_held_up = self.ended.is_some()
-            || self.is_cancelling
+            || self.is_cancelling()
             || self.is_frozen()
             || running_ms.is_empty() && self.reason.is_some()
             || parts.contains_key(&PartStatus::Unreachable);
