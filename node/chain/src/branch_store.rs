@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use arc_swap::{ArcSwap, ArcSwapOption};
-use mesh30k_chain_core::{Branch, InvitedBranch, LedgerStore, MemberListAcks};
+use mesh30k_chain_core::{Branch, InvitedBranch, LedgerStore, MemberListAcks, PendingRemovals};
 use mesh30k_config::datadir::{DataDir, DataDirError};
 use mesh30k_consensus::storage::StoreError;
 use mesh30k_keys::identity::{IdentityError, renew_validator_key};
@@ -63,6 +63,8 @@ pub(crate) struct BranchRecord {
     pub(crate) undone_recovery_base: Option<Height>,
     /// The members that have not been seen on this branch since this node's own recovery.
     pub(crate) unseen: BTreeMap<NodeId, UnseenMember>,
+    #[serde(default)]
+    pub(crate) pending_removals: PendingRemovals,
 }
 
 /// A recovery by the operators that drops final blocks.
@@ -279,6 +281,11 @@ impl BranchStore {
     /// Returns those of the current `members` that have not been seen to have this member list.
     pub fn unacknowledged(&self, members: &BTreeSet<NodeId>) -> Vec<NodeId> {
         self.acks().missing(members)
+    }
+
+    /// Returns a warning while a member has not confirmed a removal.
+    pub fn removal_warning(&self) -> Option<String> {
+        self.record.borrow().pending_removals.warning()
     }
 
     pub(crate) fn acks(&self) -> MutexGuard<'_, MemberListAcks> {

@@ -249,6 +249,10 @@ impl ApiState {
         ));
         warnings.extend(about(Kind::Validator, self.possible_fork(&members)));
         warnings.extend(about(
+            Kind::Unreachable,
+            self.ledger().trust().branch().removal_warning(),
+        ));
+        warnings.extend(about(
             Kind::Upgrade,
             self.ledger().reader().upgrade_warning(),
         ));

@@ -5,15 +5,18 @@ use std::time::Duration;
 
 use anyhow::{Context as _, Result, bail};
 use clap::Subcommand;
+use mesh30k_api::jobs::JobList;
 use mesh30k_api::members::{MemberList, MemberRow, ledger_outage};
 use mesh30k_api::pool::PoolUsage;
 use mesh30k_api::routes;
 use mesh30k_api::status::Status;
+use mesh30k_api::tokens::TokenRow;
 use mesh30k_client::ClientError;
 use mesh30k_ledger::features::members::InvitedRole;
 use mesh30k_ledger::operation::{Operation, RemoveMember};
+use mesh30k_ledger::types::NodeId;
 use mesh30k_runtime::clock::monotonic;
-use mesh30k_terminal::grouped;
+use mesh30k_terminal::{count, grouped};
 use serde::Serialize;
 
 use crate::exit::{RefusedError, UsageError};
@@ -54,6 +57,26 @@ struct ListJson<'a> {
     #[serde(flatten)]
     list: &'a MemberList,
     pool: Option<&'a PoolUsage>,
+}
+
+/// What another member has on this machine.
+struct LocalWork {
+    jobs: usize,
+    has_token: bool,
+}
+
+impl LocalWork {
+    /// Fails unless the user is the node's owner.
+    fn of(session: &Session, node: NodeId) -> Result<Self> {
+        let owner = session.client()?.as_owner()?;
+        let JobList { mut jobs, .. } = owner.get("/v1/jobs")?;
+        jobs.retain(|job| job.person.node == node || job.person.submitter() == Some(node));
+        let tokens: Vec<TokenRow> = owner.get("/v1/tokens")?;
+        Ok(Self {
+            jobs: jobs.len(),
+            has_token: tokens.iter().any(|row| row.name.member() == Some(node)),
+        })
+    }
 }
 
 impl Member {
@@ -202,6 +225,7 @@ fn remove(session: &Session, members: &[MemberRow], text: &str) -> Result<Output
     must_make_blocks(members)?;
     let name = &member.name;
     let client = session.client()?;
+    let work_before = LocalWork::of(session, node);
     let began = monotonic();
     let executed = session.submit(key, Operation::RemoveMember(RemoveMember { node }));
     if matches!(executed, Ok(None)) {
@@ -239,11 +263,16 @@ fn remove(session: &Session, members: &[MemberRow], text: &str) -> Result<Output
     let mut out =
         Output::new(&serde_json::json!({ "node": node, "name": name, "unconfirmed": unconfirmed }));
     out.line(format!("removed {name}"));
+    if !member.is_self
+        && let Ok(work) = work_before
+    {
+        report_ended(session, node, &work, &mut out);
+    }
     if !unconfirmed.is_empty() {
         out.note(format!(
             "Not confirmed by {}. A member still serves {name} until it reaches one that has the \
-             removal. If you distrust {name}, reconnect or stop those members, and check \
-             `mesh30k mesh member list` on each.",
+             removal. If you distrust {name}, reconnect or stop those members, until \
+             `mesh30k status` no longer names them.",
             unconfirmed.join(", ")
         ));
     }
@@ -253,6 +282,31 @@ fn remove(session: &Session, members: &[MemberRow], text: &str) -> Result<Output
         "The machine keeps what it has already received. It needs a new invitation to join again."
     });
     Ok(out)
+}
+
+/// Waits briefly until the removed member has lost what it had on this machine, and says what has
+/// ended.
+fn report_ended(session: &Session, node: NodeId, before: &LocalWork, out: &mut Output) {
+    let began = monotonic();
+    while !LocalWork::of(session, node).is_ok_and(|work| work.jobs == 0 && !work.has_token) {
+        if monotonic().since_ms(began) > CONFIRM_TIMEOUT_MS {
+            return out.note(
+                "This node has not confirmed the end of its work here; see `mesh30k node jobs` and \
+                 `mesh30k node token list`.",
+            );
+        }
+        thread::sleep(POLL_INTERVAL);
+    }
+
+    if before.jobs > 0 {
+        out.line(format!(
+            "ended {} on this machine",
+            count(before.jobs, "job")
+        ));
+    }
+    if before.has_token {
+        out.line("revoked its token, which cancels the tasks that it has submitted with --via");
+    }
 }
 
 /// Waits briefly until the online members have the current member list. Returns all that have not

@@ -58,6 +58,7 @@ mod next_nonces;
 mod nonces;
 mod offers;
 mod order;
+mod pending_removals;
 mod rebroadcast_timer;
 mod recovery;
 mod recovery_follower;
@@ -96,6 +97,7 @@ pub use mempool::{Mempool, MempoolError, PendingTransaction, VALIDITY_MAX_MS};
 pub use nonces::{AccountView, Fate, InFlight, NonceAllocator};
 pub use offers::{ASKED_MAX, GATHER_MS, NextStep, Offer, Offers, RETRY_MS, TRIES_MAX};
 pub use order::order;
+pub use pending_removals::PendingRemovals;
 pub use rebroadcast_timer::RebroadcastTimer;
 pub use recovery::{
     ApplyRestartError, RecoverAloneError, StatementError, apply_restart, check_restart,

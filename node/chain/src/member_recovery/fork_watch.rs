@@ -64,6 +64,23 @@ impl ForkWatch {
         let (members, tip) = ledger
             .reader()
             .read(|state| Ok::<_, StateError>((query::members(state)?, query::tip(state)?)))?;
+        let me = ledger
+            .reader()
+            .roster()
+            .node_of(&ledger.control().local_peer_id());
+        let others = members
+            .iter()
+            .filter(|member| !member.is_leaving && Some(member.node) != me)
+            .map(|member| (member.node, member.name.clone()))
+            .collect();
+        // A node that is still joining would take its own record for that of another member.
+        if me.is_some() {
+            ledger
+                .trust()
+                .branch()
+                .update(|record| record.pending_removals.observe(others, tip.height));
+        }
+
         let members: BTreeSet<NodeId> = members.iter().map(|member| member.node).collect();
         let has_new_list = ledger
             .trust()
@@ -189,6 +206,11 @@ async fn compare_with(
                 .branch()
                 .acks()
                 .on_report(node, theirs.status.height);
+            ledger.trust().branch().update(|record| {
+                record
+                    .pending_removals
+                    .on_report(node, theirs.status.height)
+            });
         }
         if node.is_some() || known.contains(&peer) {
             witnesses.push(theirs.clone());
