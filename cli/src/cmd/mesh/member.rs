@@ -10,7 +10,6 @@ use mesh30k_api::members::{MemberList, MemberRow, ledger_outage};
 use mesh30k_api::pool::PoolUsage;
 use mesh30k_api::routes;
 use mesh30k_api::status::Status;
-use mesh30k_api::tokens::TokenRow;
 use mesh30k_client::ClientError;
 use mesh30k_ledger::features::members::InvitedRole;
 use mesh30k_ledger::operation::{Operation, RemoveMember};
@@ -69,9 +68,9 @@ impl LocalWork {
     /// Fails unless the user is the node's owner.
     fn of(session: &Session, node: NodeId) -> Result<Self> {
         let owner = session.client()?.as_owner()?;
-        let JobList { mut jobs, .. } = owner.get("/v1/jobs")?;
+        let JobList { mut jobs, .. } = owner.call(routes::JOBS)?;
         jobs.retain(|job| job.person.node == node || job.person.submitter() == Some(node));
-        let tokens: Vec<TokenRow> = owner.get("/v1/tokens")?;
+        let tokens = owner.call(routes::TOKENS)?;
         Ok(Self {
             jobs: jobs.len(),
             has_token: tokens.iter().any(|row| row.name.member() == Some(node)),

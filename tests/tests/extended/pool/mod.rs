@@ -13,3 +13,4 @@ mod shared_home;
 mod storage;
 mod temporary;
 mod usage;
+mod withdrawals;
