@@ -105,9 +105,14 @@ fn freeze_is_valid_despite_slow_clock() {
         errors.contains("The clock of this machine is") && errors.contains("synchronise it"),
         "{errors}"
     );
-    let sent = node
-        .asked
-        .try_iter()
+    let asked = Vec::from_iter(node.asked.try_iter());
+    assert!(
+        !format!("{asked:?}").contains(&"07".repeat(32)),
+        "the node has received the key"
+    );
+
+    let sent = asked
+        .into_iter()
         .find(|(path, _)| path == "/v1/transactions")
         .unwrap()
         .1;

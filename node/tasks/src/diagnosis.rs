@@ -191,6 +191,21 @@ mod tests {
     }
 
     #[test]
+    fn gaps_in_the_limits_are_named() {
+        for has_cgroup in [false, true] {
+            let enforcement = Enforcement {
+                confinement: Some(Confinement::Bubblewrap),
+                has_cgroup,
+                ..Enforcement::default()
+            };
+
+            let finding = format!("{:?}", confinement(&enforcement, true, false));
+            assert!(finding.contains("hide disk space"), "{finding}");
+            assert_eq!(finding.contains("hide memory"), !has_cgroup, "{finding}");
+        }
+    }
+
+    #[test]
     fn apparmor_profile_is_advised_only_where_it_helps() {
         let advises_profile = |mechanism, is_restricted| {
             let enforcement = Enforcement {

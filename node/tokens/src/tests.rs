@@ -182,3 +182,16 @@ fn token_names_the_user_of_its_node() {
     assert!(contains_token(&token));
     assert_eq!(mesh30k_api::tokens::issuer_uid(&token), Some(own_uid()));
 }
+
+#[test]
+fn deleting_the_owner_token_replaces_it() {
+    let disk = Disk::new();
+    drop(disk.open());
+    let path = disk.dir.path().join(OWNER_TOKEN_FILE);
+    let old: Option<OwnerToken> = private_file::load(&path).unwrap();
+    let old = old.unwrap().token;
+    assert!(disk.open().is_owner(&old));
+
+    std::fs::remove_file(path).unwrap();
+    assert!(!disk.open().is_owner(&old));
+}

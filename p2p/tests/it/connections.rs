@@ -2,10 +2,12 @@
 
 use bytes::Bytes;
 use mesh30k_p2p::{
-    Direction, Event, Lane, PeerClass, PeerClassifier, Refusal, RequestError, SpawnError,
-    TransportKind, spawn,
+    Direction, Event, Lane, Multiaddr, PeerClass, PeerClassifier, Refusal, RequestError,
+    SpawnError, TransportKind, spawn,
 };
 use std::time::Duration;
+use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+use tokio::net::{TcpListener, TcpStream};
 
 use crate::support::{
     BOTH, Node, TIMEOUT, config, connect, eventually, free_tcp_address, pair, start,
@@ -345,5 +347,70 @@ mod extended {
         let _first = start(both.clone()).await;
         both.listen.remove(0);
         assert!(matches!(spawn(both), Err(SpawnError::Listen { .. })));
+    }
+}
+
+#[tokio::test]
+async fn node_cannot_answer_for_another_identity() {
+    let dialler = Node::new(1, TransportKind::Net).await;
+    let impostor = Node::new(2, TransportKind::Net).await;
+    let wanted = Node::new(3, TransportKind::Net).await.id();
+
+    let address = format!("{}/p2p/{wanted}", impostor.address);
+    dialler
+        .control
+        .dial(address.parse().unwrap())
+        .await
+        .unwrap_err();
+    assert!(dialler.control.peers().is_empty());
+}
+
+#[tokio::test]
+async fn eavesdropper_cannot_read_a_message() {
+    const SECRET: &[u8] = b"the quarterly figures";
+    let mut sender = Node::new(1, TransportKind::Net).await;
+    let receiver = Node::new(2, TransportKind::Net).await;
+    let mut inbox = receiver.control.accept(Lane::EVENT).unwrap();
+
+    let tap = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let port = tap.local_addr().unwrap().port();
+    let tapped = format!("/ip4/127.0.0.1/tcp/{port}/p2p/{}", receiver.id());
+    let exchange = async {
+        sender.control.dial(tapped.parse().unwrap()).await.unwrap();
+        sender.up(receiver.id()).await;
+        let body = Bytes::from_static(SECRET);
+        sender
+            .control
+            .notify(receiver.id(), Lane::EVENT, body)
+            .unwrap();
+        inbox.recv().await.unwrap().body
+    };
+
+    let mut seen = Vec::new();
+    tokio::select! {
+        body = exchange => assert_eq!(body, SECRET),
+        () = eavesdrop(tap, &receiver.address, &mut seen) => panic!("the connection has closed"),
+    }
+    assert!(!seen.windows(SECRET.len()).any(|bytes| bytes == SECRET));
+}
+
+/// Forwards one connection to `target`, and records what the dialler sends.
+async fn eavesdrop(tap: TcpListener, target: &Multiaddr, seen: &mut Vec<u8>) {
+    let target = target.to_string();
+    let port = target.rsplit('/').next().unwrap();
+    let (mut from_dialler, mut to_dialler) = tap.accept().await.unwrap().0.into_split();
+    let onward = TcpStream::connect(format!("127.0.0.1:{port}")).await;
+    let (mut from_target, mut to_target) = onward.unwrap().into_split();
+
+    let record = async {
+        let mut chunk = [0; 1_024];
+        while let Ok(count @ 1..) = from_dialler.read(&mut chunk).await {
+            seen.extend_from_slice(&chunk[..count]);
+            to_target.write_all(&chunk[..count]).await.unwrap();
+        }
+    };
+    tokio::select! {
+        () = record => {}
+        _ = tokio::io::copy(&mut from_target, &mut to_dialler) => {}
     }
 }

@@ -12,6 +12,7 @@ fn files_come_back_and_enter_the_project_only_with_consent() {
     named_directory_takes_only_data_without_consent(&user);
     sweep_loses_no_result(&user);
     collector_takes_over_when_the_terminal_closes(&user);
+    uv_checks_a_lock_only_in_confinement(&user);
 }
 
 fn stray_files_and_links_come_back(user: &Member) {
@@ -126,6 +127,27 @@ fn collector_takes_over_when_the_terminal_closes(user: &Member) {
     command.wait_for("epoch 2");
     ok(user, "kill -HUP $(cat pid) || true");
     wait_until(user, "ls ../data/mesh30k-results/*/late");
+}
+
+/// The stand-in for uv behaves as if the project's code ran in every command but `export --frozen`.
+fn uv_checks_a_lock_only_in_confinement(user: &Member) {
+    let canary = user.shell.home().join("escaped");
+    let uv = format!(
+        "#!/bin/sh\n[ \"$1 $2\" != 'export --frozen' ] || exit 0\n\
+         touch '{}'; echo code has run >&2; [ $1 = python ]",
+        canary.display()
+    );
+    write(user, "bin/uv", uv);
+    write(user, "locked/uv.lock", "");
+    write(
+        user,
+        "locked/pyproject.toml",
+        "[project]\nname = 'p'\nversion = '1'",
+    );
+
+    let run = "chmod +x bin/uv; PATH=$PWD/bin:$PATH; cd locked; mesh30k run --project -- true";
+    exits(user, MESH_FAILED, run, &["code has run"]);
+    assert!(!canary.exists());
 }
 
 fn wait_until(user: &Member, condition: &str) {

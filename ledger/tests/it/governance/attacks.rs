@@ -6,7 +6,8 @@ use super::{opened, propose, set, vote};
 use crate::common::{World, alice, bob, genesis, id_of, key, operator};
 use mesh30k_ledger::execute::{Urgency, Zip215, select, urgency};
 use mesh30k_ledger::features::governance::{
-    Choice, FailureReason, ProposalKind, ProposalStatus, Track, TreasuryPayment,
+    Choice, ElectedRole, FailureReason, ProposalKind, ProposalStatus, RoleChange, Track,
+    TreasuryPayment,
 };
 use mesh30k_ledger::operation::{CancelProposal, Freeze, Operation, Transfer};
 use mesh30k_ledger::operators::Operators;
@@ -123,6 +124,20 @@ fn voting_rules_spending_and_upgrades_are_constitutional() {
     let mut world = World::new();
     let mixed = world.open(&alice(), set(&[(HoldMarginMs, 1), (QuorumPpm, 10_000)]));
     assert_eq!(world.proposal(mixed).track, Track::Constitutional);
+
+    let operators = ProposalKind::Operators(Operators {
+        threshold: 1,
+        keys: vec![bob().public()],
+    });
+    let guardian = ProposalKind::Role(RoleChange {
+        role: ElectedRole::Guardian,
+        account: id_of(&bob()),
+        appointed: true,
+    });
+    for kind in [operators, guardian] {
+        let id = world.open(&alice(), kind);
+        assert_eq!(world.proposal(id).track, Track::Constitutional);
+    }
 }
 
 // Finding C2: 20 junk proposals took every place, and got their deposits back.

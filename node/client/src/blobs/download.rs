@@ -201,4 +201,15 @@ mod tests {
         )
         .unwrap_err();
     }
+
+    #[test]
+    fn only_links_that_stay_inside_are_saved() {
+        let staging = tempfile::tempdir().unwrap();
+        let dir = ConfinedDir::open(staging.path(), RULES).unwrap();
+
+        for target in ["/etc", "../../outside"] {
+            save_link(&dir, staging.path(), "a/link", target).unwrap_err();
+        }
+        save_link(&dir, staging.path(), "a/link", "../inside").unwrap();
+    }
 }

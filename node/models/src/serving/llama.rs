@@ -385,4 +385,40 @@ mod tests {
             "FILE is corrupted"
         );
     }
+
+    #[cfg(target_os = "linux")]
+    mod extended {
+        use std::fs;
+        use std::os::unix::fs::PermissionsExt as _;
+
+        use super::*;
+
+        #[test]
+        #[ignore = "needs Landlock: make test-all"]
+        fn rpc_server_is_always_confined() {
+            let [installation, data_dir] = [(); 2].map(|()| tempfile::tempdir().unwrap());
+            let key = data_dir.path().join("key");
+            fs::write(&key, "secret").unwrap();
+
+            let script = installation.path().join(RPC_PROGRAM);
+            fs::write(&script, "#!/bin/sh\ntrue <$KEY || echo refused").unwrap();
+            fs::set_permissions(&script, fs::Permissions::from_mode(0o755)).unwrap();
+            let mut llama = Llama {
+                program: installation.path().join(PROGRAM),
+                arguments: Vec::new(),
+                directory: installation.path().to_owned(),
+                is_unconfined: true,
+                environment: BTreeMap::new(),
+            };
+            llama.rpc_server().unwrap_err();
+
+            llama.is_unconfined = false;
+            let (_, sockets) = server_sockets(None).unwrap();
+            let mut command = llama
+                .rpc_command(data_dir.path(), 1 << 30, sockets)
+                .unwrap();
+            let output = command.env("KEY", &key).output().unwrap();
+            assert_eq!(output.stdout, b"refused\n", "{output:?}");
+        }
+    }
 }

@@ -167,6 +167,7 @@ mod tests {
             let mut trust = Trust::default();
             prop_assert_eq!(check_ppm(trust), CERTAIN_PPM);
             (0..matches).for_each(|_| trust.on_match(PRICE));
+            prop_assert_eq!(trust.check_ppm(Verify::Always, Uftns(price), fuel, Uftns(bond)), CERTAIN_PPM);
             trust.on_lie(TimeMs(5));
             prop_assert_eq!(check_ppm(trust), CERTAIN_PPM);
             prop_assert!(trust.is_banned(TimeMs(6)) && !trust.is_banned(TimeMs(5 + BAN_MS)));

@@ -87,6 +87,25 @@ fn context_switches_while_calls_run_and_an_offline_member_catches_up() {
     assert_eq!(report["acted"], 1, "{report}");
     assert_eq!(ok(ben, "mesh30k run solver@ben --text x"), "one 1");
     ana.prints("mesh find --capability run", "(differs)");
+
+    only_allowed_agents_and_their_hosts_get_a_context(ana, ben, cleo);
+}
+
+fn only_allowed_agents_and_their_hosts_get_a_context(ana: &Member, ben: &Member, cleo: &Member) {
+    ok(
+        ben,
+        "mesh30k agent attach vault --allow owner --save --no-trial -- cat",
+    );
+    ana.prints("mesh find --capability run", "vault@ben");
+    write(ana, "private/version", "three");
+    let report = broadcast(ana, "--to solver@ben,vault@ben --file private");
+    assert!(report["selected"] == 2 && report["acted"] == 1, "{report}");
+
+    let hash = context_of(ben);
+    ok(
+        cleo,
+        &format!("! mesh30k node blob get {hash} --out stolen"),
+    );
 }
 
 /// Returns the report, also if an agent has missed the switch.

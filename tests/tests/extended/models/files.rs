@@ -56,6 +56,15 @@ fn another_accounts_model_is_used_only_when_it_is_named() {
             "{model}: {said}"
         );
     }
+    // A stranger's description does not reach the model that drafts a plan.
+    seller.run_ok("agent attach lure --description invoices --save --no-trial -- cat");
+    buyer.wait_for_output("mesh agents invoices", "lure");
+    let said = buyer.run(&["plan", "draft", "read invoices"]).stderr;
+    assert!(
+        said.contains("Sending the request") && !said.contains("descriptions"),
+        "{said}"
+    );
+
     // Without names, the buyer no longer trusts the seller's file.
     ends(
         hub.model(&buyer, "serve"),

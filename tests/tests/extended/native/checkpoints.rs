@@ -62,6 +62,8 @@ fn job_continues_after_a_drain_a_restart_a_retry_and_a_kill() {
         ),
         "1"
     );
+    let renamed = format!("mesh30k task files {id} --out ../safe; ls ../safe/old*");
+    assert_eq!(ok(&ana, &renamed), "../safe/old.untrusted");
     ok(&ben, "mesh30k node drain --wait");
     assert_eq!(
         exits(

@@ -41,6 +41,10 @@ fn parts_find_the_data_and_the_caches_of_their_host() {
     );
     ok(&ben, "mesh30k node token add ana --member");
     ok(&ana, "mesh30k run --via ben -- cat large | cmp - large");
+
+    // Ben says that this job is Ana's. That must not open the cache of her own jobs.
+    let list = "mesh30k run --via ben --host ben --cache hf -- sh -c 'ls ~/.cache'";
+    assert_eq!(ok(&ana, list), "");
 }
 
 fn cache_outlives_its_task_and_is_private(ana: &Member, ben: &Member) {
@@ -75,6 +79,12 @@ fn parts_go_to_the_data_set(ana: &Member, ben: &Member, dir: &str) {
         0,
         "! mesh30k node data add keys ~/data/mesh30k/lab/keys",
         &["would expose"],
+    );
+    exits(
+        ben,
+        0,
+        &format!("mkfifo {dir}/pipe; ! mesh30k node data add images {dir} && rm {dir}/pipe"),
+        &["is a socket, a pipe or a device"],
     );
     ok(ben, &format!("mesh30k node data add images {dir}"));
     assert!(ok(ana, "mesh30k node data list").contains("images ben"));

@@ -1,5 +1,6 @@
 //! Forwarded ports, shells and model calls of jobs on another member.
 
+use std::fs;
 use std::net::TcpListener;
 use std::time::Duration;
 
@@ -93,6 +94,12 @@ fn only_the_submitter_reaches_a_jobs_ports_and_shells() {
 
     let job = Forwarded::server(&ana, "job", "--env GREETING=hello");
     let identity = job.ask(&ana);
+    let command_line = fs::read_to_string(format!("/proc/{}/cmdline", job.command.pid())).unwrap();
+    assert!(
+        command_line.contains("--env") && !command_line.contains("hello"),
+        "{command_line}"
+    );
+
     ok(
         &ana,
         &format!(
@@ -163,6 +170,10 @@ fn check_shells(ana: &Member, id: &str) {
         &format!("mesh30k task shell {id} -- no-such-command"),
         &["not found"],
     );
+    ok(
+        ana,
+        &format!("[ $(mesh30k task shell {id} -- nice </dev/null) -ge 5 ]"),
+    );
     // A shell has the job's confinement.
     let home = ana.shell.home().display();
     exits(
@@ -218,6 +229,12 @@ fn check_strangers(ana: &Member, ben: &Member, job: &Forwarded) {
     write(ben, "tunnels.py", SCRIPT);
     let kept = Forwarded::server(ben, "kept", "--via ana");
     kept.ask(ben);
+    let hosts = [job, &kept].map(|it| it.address.split_once(':').unwrap().0);
+    assert!(
+        hosts[0] != hosts[1] && !hosts.contains(&"127.0.0.1"),
+        "{hosts:?}"
+    );
+
     exits(
         ana,
         MESH_FAILED,
@@ -254,6 +271,18 @@ fn job_with_tunnels_reaches_only_what_it_asked_for() {
     );
     exits(&ana, 1, &to_host, &["ConnectionRefusedError"]);
     job.command.interrupt();
+
+    let network = "readlink /proc/self/ns/net";
+    let of_host = ok(&ben, network);
+    for option in ["--models", "--nodes 2 --share-hosts"] {
+        let run =
+            format!("mesh30k run --host ben --allow-network {option} -- {network} </dev/null");
+        let of_job = ok(&ana, &run);
+        assert!(
+            of_job.contains("net:") && !of_job.contains(&of_host),
+            "{option}: {of_job}"
+        );
+    }
 
     let shared = ok(
         &ana,

@@ -178,6 +178,15 @@ fn host_must_allow_the_submitter_and_not_only_the_member_in_between() {
             &["does not allow native jobs from laptop"],
         );
     }
+
+    // Nor does the server gain a host by naming the laptop.
+    let _other = joined(&server, "other", "--native-jobs laptop");
+    exits(
+        &laptop,
+        MESH_FAILED,
+        "mesh30k run --via server --host other -- true",
+        &["does not allow native jobs from server"],
+    );
 }
 
 #[test]

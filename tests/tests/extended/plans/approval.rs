@@ -404,6 +404,9 @@ fn schedule_survives_restarts(scene: &mut Scene) {
         assert_eq!(scene.owner.text(&word).unwrap(), "nightly");
     }
     scene.cannot_run(&old, "is not signed by this node's account");
+
+    post(&scene.owner, &format!("{plan}/revoke"), &json!({}));
+    assert!(scene.row(&plan)["next_run"].is_null());
 }
 
 fn resumed_run_does_not_overlap_its_schedule(scene: &mut Scene) {

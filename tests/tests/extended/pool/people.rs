@@ -11,7 +11,7 @@ use mesh30k_client::ApiClient;
 use mesh30k_ledger::types::Hash;
 use mesh30k_tests::cli::{MESH_FAILED, unwrapped};
 use mesh30k_tests::member::Member;
-use mesh30k_tests::native::{exits, ok, start, started};
+use mesh30k_tests::native::{exits, machine, ok, start, started, write};
 use mesh30k_tests::program::program;
 use mesh30k_tests::tasks::wasi_program;
 use mesh30k_types::blob::{BlobRef, Tree, TreeEntry};
@@ -143,6 +143,32 @@ fn other_users_run_jobs_with_their_own_files_and_see_only_their_own() {
     blobs_are_private(&ana.api(), &client);
     tasks_are_private(&ana, &bob);
     revocation_ends_access_and_tasks(&mut ana, &bob, &client);
+}
+
+#[test]
+fn job_of_a_token_never_runs_unconfined() {
+    let mut ana = machine("ana");
+    write(&ana, "wrapper.py", include_str!("without_confinement.py"));
+    let init = format!(
+        "exec python3 wrapper.py mesh30k init lab --listen /ip4/127.0.0.1/tcp/{} --api-listen \
+         127.0.0.1:{} --set native.unconfined=true",
+        ana.p2p_port, ana.api_port
+    );
+    ana.node = Some(start(&ana, "node", &init));
+    ana.wait_ready();
+    ok(&ana, "mesh30k run -- true");
+
+    let run = format!(
+        "token=$(mesh30k node token add bob --jobs); MESH30K_API={} MESH30K_API_TOKEN=$token \
+         mesh30k run -- true",
+        ana.api().base()
+    );
+    exits(
+        &ana,
+        MESH_FAILED,
+        &run,
+        &["never runs those of its tokens unconfined"],
+    );
 }
 
 #[test]

@@ -15,6 +15,7 @@ use mesh30k_types::blob::BlobRef;
 use serde_json::{Value, json};
 
 use self::Work::{AgentCall, ModelCall, Native, Shell, Wasi};
+use crate::models::hub::{Hub, ends};
 
 const TIMEOUT: Duration = Duration::from_secs(90);
 /// A host repeats its admission rule within this time.
@@ -216,4 +217,90 @@ fn each_withdrawal_ends_the_work_that_depends_on_it() {
             );
         }
     }
+}
+
+#[test]
+fn calls_end_with_a_logout_a_narrower_allow_list_or_a_denial() {
+    let ana = started("ana", "init", "lab");
+    let attach = "mesh30k agent attach slow --save --no-trial";
+    ok(&ana, &format!("{attach} -- sleep 600"));
+
+    // A single logout ends only the access.
+    let (login, task) = call_as_login(&ana);
+    login.post::<_, Value>("/v1/logout", &json!({})).unwrap();
+    login.get::<Value>(&task).unwrap_err();
+    pause(SWEEP);
+    wait_for_calls(&ana, 1);
+
+    let login = log_in(&ana);
+    assert!(ok(&ana, "mesh30k dashboard --logout").contains("cancelled 1 unfinished task"));
+    login.get::<Value>(&task).unwrap_err();
+    wait_for_calls(&ana, 0);
+
+    call_as_login(&ana);
+    ok(&ana, &format!("{attach} --allow owner -- sleep 600"));
+    wait_for_calls(&ana, 0);
+
+    let slow: Value = ana.api().get("/v1/agents/slow").unwrap();
+    ok(
+        &ana,
+        "mesh30k agent attach other --save --no-trial -- sleep 600",
+    );
+    let targets = [
+        ("slow", format!("agent:{}", slow["agent"])),
+        ("other", "skill:run".to_owned()),
+    ];
+    for (proposal, (name, target)) in (1..).zip(targets) {
+        ok(&ana, &format!("mesh30k run {name} --detach --text hello"));
+        wait_for_calls(&ana, 1);
+        deny(&ana, &target, proposal);
+        wait_for_calls(&ana, 0);
+    }
+}
+
+#[test]
+fn model_stops_when_its_file_is_denied() {
+    let ana = started("ana", "init", "lab");
+    let hub = Hub::start(&ana.shell);
+    ends(hub.model(&ana.shell, "add tiny.gguf"), 0, "Added tiny");
+    ends(hub.model(&ana.shell, "serve tiny"), 0, "tiny answered");
+
+    let file = std::fs::read(ana.shell.home().join("tiny.gguf")).unwrap();
+    deny(&ana, &format!("module:{}", BlobRef::of(&file).hash), 1);
+    wait_for_servers(&ana.api(), "tiny", 0);
+}
+
+fn log_in(owner: &Member) -> ApiClient {
+    let made: Value = owner.api().post("/v1/logins", &json!({})).unwrap();
+    owner.api().with_token(made["token"].as_str().unwrap())
+}
+
+/// Lets a new login call the agent `slow`. Returns the login and the path of the running task.
+fn call_as_login(owner: &Member) -> (ApiClient, String) {
+    let login = log_in(owner);
+    let id = BlobRef::of(login.token().unwrap().as_bytes()).hash;
+    let parts = json!([{ "stdin": login.put_blob_stream(&mut b"?".as_slice()).unwrap() }]);
+    let program = json!({ "agent": { "name": "slow" } });
+    let spec = json!({ "id": id, "label": "", "program": program, "parts": parts });
+    login.post::<_, Value>("/v1/tasks", &spec).unwrap();
+
+    wait_for_calls(owner, 1);
+    (login, format!("/v1/tasks/{id}"))
+}
+
+#[track_caller]
+fn wait_for_calls(host: &Member, expected: usize) {
+    wait_until(&format!("{expected} calls run"), TIMEOUT, || {
+        let JobList { jobs, .. } = host.api().get("/v1/jobs").unwrap();
+        (jobs.len() == expected)
+            .then_some(())
+            .ok_or_else(|| format!("{jobs:?}"))
+    });
+}
+
+fn deny(operator: &Member, target: &str, proposal: u32) {
+    ok(
+        operator,
+        &format!("mesh30k gov propose deny {target} && mesh30k gov vote {proposal} yes"),
+    );
 }

@@ -390,13 +390,15 @@ fn restored_node_refuses_and_removes_the_members_that_were_not_kept() {
     ana.shell
         .run_ok("agent attach numbers --save --no-trial -- seq 3");
     ana.shell.run_ok("node config set native.allow ben");
+    write(&ana, "scans/first", "");
+    ok(&ana, "mesh30k node data add scans scans");
     ana.shell.run_ok("node backup --out ana.backup");
     ben.node = None;
     let cleo = ana.add("cleo");
     ana.node = None;
     fs::remove_dir_all(ana.dir()).unwrap();
 
-    let grants = ["operator:ben", "later-members", "native:ben"];
+    let grants = ["operator:ben", "later-members", "native:ben", "data:scans"];
     exits(&ana, 2, "mesh30k node restore ../ana.backup", &grants);
     ana.shell.run_ok("node restore ana.backup --keep none");
     let config = fs::read_to_string(ana.dir().join("node.toml")).unwrap();

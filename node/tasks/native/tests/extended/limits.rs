@@ -381,12 +381,13 @@ async fn broken_cgroup_falls_back_to_polling() {
 async fn foreign_job_keeps_its_cores_and_the_lowest_priority() {
     for host in Host::each_mode() {
         let mut run = host.shell(
-            "echo $OMP_NUM_THREADS; env -i taskset ff nproc; cut -d ' ' -f 19,41 /proc/self/stat",
+            "echo $OMP_NUM_THREADS; env -i taskset ff nproc; cut -d ' ' -f 19,41 /proc/self/stat
+            cat /proc/self/oom_score_adj",
         );
         run.is_foreign = true;
         assert_eq!(
             host.succeed(run).await.stdout,
-            format!("1\n1\n19 {}\n", libc::SCHED_IDLE)
+            format!("1\n1\n19 {}\n1000\n", libc::SCHED_IDLE)
         );
     }
 }

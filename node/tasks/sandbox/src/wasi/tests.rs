@@ -31,29 +31,32 @@ struct Program {
     fuel_left: u64,
 }
 
+fn job(blob: BlobRef) -> Job {
+    Job {
+        engine: ENGINE_VERSION,
+        module: blob,
+        args: vec!["program".into()],
+        env: BTreeMap::from([("A".into(), "b".into())]),
+        stdin: blob,
+        mounts: vec![Mount {
+            path: "/in".into(),
+            tree: blob,
+        }],
+        limits: Limits {
+            fuel: FUEL,
+            memory_bytes: 0,
+            output_bytes: QUOTA_BYTES,
+        },
+    }
+}
+
 impl Program {
     fn new() -> Self {
         let mut file = tempfile::tempfile().unwrap();
         let blob = BlobRef::of(b"input");
         file.write_all(b"input").unwrap();
-        let job = Job {
-            engine: ENGINE_VERSION,
-            module: blob,
-            args: vec!["program".into()],
-            env: BTreeMap::from([("A".into(), "b".into())]),
-            stdin: blob,
-            mounts: vec![Mount {
-                path: "/in".into(),
-                tree: blob,
-            }],
-            limits: Limits {
-                fuel: FUEL,
-                memory_bytes: 0,
-                output_bytes: QUOTA_BYTES,
-            },
-        };
         let tree = Tree::new(BTreeMap::from([("a".into(), TreeEntry::File(blob))])).unwrap();
-        let wasi = Wasi::new(&job, &[tree], BTreeMap::from([(blob.hash, file)])).unwrap();
+        let wasi = Wasi::new(&job(blob), &[tree], BTreeMap::from([(blob.hash, file)])).unwrap();
         Self {
             wasi,
             memory: vec![0; 4_096],
@@ -256,6 +259,16 @@ fn listing_survives_removal_of_listed_entries() {
         cookie = program.get(BUFFER, 8);
     }
     assert_eq!(listed, "abcd");
+}
+
+#[test]
+fn mount_with_a_link_is_refused() {
+    let blob = BlobRef::of(b"");
+    let files = BTreeMap::from([(blob.hash, tempfile::tempfile().unwrap())]);
+    let tree = Tree::new(BTreeMap::from([("a".into(), TreeEntry::Link("b".into()))])).unwrap();
+
+    let refusal = format!("{:?}", Wasi::new(&job(blob), &[tree], files).err());
+    assert!(refusal.contains("symbolic link"), "{refusal}");
 }
 
 #[test]

@@ -341,4 +341,17 @@ mod tests {
         store.delete(Hash::ZERO).unwrap();
         assert_eq!(root.read_dir().unwrap().count(), 0);
     }
+
+    #[test]
+    fn context_with_a_link_is_refused() {
+        let root = tempfile::tempdir().unwrap();
+        let link = TreeEntry::Link("inside".to_owned());
+        let tree = Tree::new([("link".to_owned(), link)].into()).unwrap();
+
+        let store = Store::open(root.path()).unwrap();
+        assert!(matches!(
+            store.unpack(Hash::ZERO, &tree, &BTreeMap::new(), 0),
+            Err(ContextError::Link)
+        ));
+    }
 }
