@@ -8,7 +8,8 @@
 //! - dependencies between crates, import cycles and unreachable source files;
 //! - copies of shared mechanisms;
 //! - unused parameters and settings, duplicate key prefixes and unknown metrics;
-//! - doc comments, links, citations and data licences.
+//! - doc comments, links, citations and data licences;
+//! - the tests that the security policy names.
 //!
 //! Each rule is also tested on an injected violation, so a rule that stops detecting anything
 //! fails.
@@ -31,6 +32,7 @@ mod names;
 mod parameters;
 mod peer_rules;
 mod prefixes;
+mod promises;
 mod settings;
 mod tree;
 
@@ -214,6 +216,11 @@ fn links_resolve() {
 #[test]
 fn comments_cite_existing_documents() {
     enforce(documents::citations);
+}
+
+#[test]
+fn security_promises_name_their_tests() {
+    enforce(promises::untested);
 }
 
 #[test]
