@@ -42,7 +42,7 @@ impl ApiState {
         }
         missing.extend(about(Kind::Disk, ledger.disk().refusal()));
         missing.extend(about(Kind::NotReady, ledger.trust().checkpoint_warning()));
-        let members = super::members::rows(self).unwrap_or_default();
+        let members = self.served_members();
         // `join` and `doctor` print a pause. The validators on this node's old ledger say nothing
         // about an outage.
         if let Some(question) = ledger.trust().branch().question() {
@@ -154,6 +154,15 @@ impl ApiState {
         ))
     }
 
+    /// Returns the members without those that this node refuses, because it cannot see whether
+    /// they are online.
+    fn served_members(&self) -> Vec<MemberRow> {
+        let refused = self.ledger().reader().refused_members().unwrap_or_default();
+        let mut members = super::members::rows(self).unwrap_or_default();
+        members.retain(|member| refused.iter().all(|other| other.node != member.node));
+        members
+    }
+
     /// Names the members that were not kept when this node was restored, until they are removed.
     fn refused_members(&self) -> Option<String> {
         let refused = self.ledger().reader().refused_members().ok()?;
@@ -228,7 +237,7 @@ impl ApiState {
             .filter(|reason| !is_stall_shown || health.stalled().as_ref() != Some(reason));
         let mut warnings = about(Kind::Validator, silent);
         warnings.extend(about(Kind::Unreachable, self.refused_members()));
-        let members = super::members::rows(self).unwrap_or_default();
+        let members = self.served_members();
         // An offline member has its own alert.
         if members
             .iter()
@@ -328,7 +337,7 @@ impl ApiState {
             .kind()
             .is_membership_closed()
         {
-            let members = super::members::rows(self).unwrap_or_default().into_iter();
+            let members = self.served_members().into_iter();
             let names = members
                 .filter(|it| !it.is_online && !it.is_temporary)
                 .map(|member| member.name)
