@@ -110,8 +110,7 @@ pub struct TranscriptEntry {
 #[serde(tag = "kind", rename_all = "lowercase")]
 #[schemars(rename = "ConversationChange")]
 pub enum Change {
-    /// Always the first entry. `token` is the id of the spending token that created the
-    /// conversation.
+    /// Always the first entry.
     Created {
         name: AgentName,
         creator: Caller,

@@ -24,7 +24,10 @@ pub(crate) fn undocumented(tree: &Tree) -> Vec<String> {
         let whole_lines = BTreeMap::from_iter(unwrapped(&masked));
         for (number, (code, raw)) in masked.lines().zip(text.lines()).enumerate() {
             let declaration = code.trim();
-            if raw.trim_start().starts_with("///") || declaration.starts_with("$(#[") {
+            // A macro passes on its caller's comment as an attribute.
+            let is_passed_on =
+                declaration.starts_with("$(#[") || declaration.starts_with("#[doc =");
+            if raw.trim_start().starts_with("///") || is_passed_on {
                 documented = true;
             } else if brackets > 0 || declaration.starts_with("#[") {
                 brackets = (brackets + code.matches('[').count())

@@ -46,6 +46,7 @@ pub struct Request {
 }
 
 impl Request {
+    /// Creates a request with the rights and the budget of `caller`.
     pub const fn new(endpoint: Endpoint, body: RequestBody, caller: Caller) -> Self {
         Self {
             endpoint,

@@ -58,7 +58,7 @@ fn judge_request(target: &str, headers: &str, entrance: Entrance) -> Verdict {
     if !is_loopback(host) {
         return Verdict::Refuse(format!("a browser asked for the host {host:?}"));
     }
-    if let Some(origin) = origin.filter(|origin| origin.strip_prefix("http://") != Some(host)) {
+    if let Some(origin) = origin.filter(|origin| *origin != format!("http://{host}")) {
         return Verdict::Refuse(format!("it comes from a page of {origin:?}"));
     }
     match entrance {
