@@ -20,6 +20,9 @@ pub enum Reach {
     Everyone,
     Permanent,
     Only(AccountId),
+    /// Like `Only`, but the owner is a temporary member, or has restricted a name that was a pool.
+    /// It may have taken the name from another member, so a permanent rival makes it ambiguous.
+    Provisional(AccountId),
 }
 
 /// A member's agent with the name, in any state.
@@ -47,13 +50,14 @@ pub fn resolve(own: Option<Claim>, others: &[Claim], known: Reach) -> Result<Rea
     }
 
     // Only the name's owner and the caller can open it again.
-    if let Reach::Only(owner) = known
-        && own.is_none()
-        && others
-            .iter()
-            .all(|claim| claim.owner != owner || claim.is_restricted)
-    {
-        return Ok(known);
+    if own.is_none() {
+        match known {
+            Reach::Only(owner) if !has_opened(owner, others) => return Ok(known),
+            Reach::Provisional(owner) if !has_opened(owner, others) => {
+                return sole_owner(owner, others).map(Reach::Provisional);
+            }
+            Reach::Only(_) | Reach::Provisional(_) | Reach::Everyone | Reach::Permanent => {}
+        }
     }
 
     let has_permanent =
@@ -61,11 +65,16 @@ pub fn resolve(own: Option<Claim>, others: &[Claim], known: Reach) -> Result<Rea
     let mut pool = others.to_vec();
     pool.retain(|claim| !(has_permanent && claim.is_temporary));
 
-    if own.is_none() && pool.iter().any(|claim| claim.is_restricted) {
+    if own.is_none()
+        && let Some(claim) = pool.iter().find(|claim| claim.is_restricted)
+    {
         let owners: BTreeSet<_> = pool.iter().map(|claim| claim.owner).collect();
-        return match owners.first() {
-            Some(owner) if owners.len() == 1 => Ok(Reach::Only(*owner)),
-            _ => Err(Ambiguous(owners)),
+        return if owners.len() > 1 {
+            Err(Ambiguous(owners))
+        } else if claim.is_temporary || known == Reach::Permanent {
+            Ok(Reach::Provisional(claim.owner))
+        } else {
+            Ok(Reach::Only(claim.owner))
         };
     }
 
@@ -74,6 +83,22 @@ pub fn resolve(own: Option<Claim>, others: &[Claim], known: Reach) -> Result<Rea
     } else {
         Reach::Everyone
     })
+}
+
+fn has_opened(owner: AccountId, claims: &[Claim]) -> bool {
+    claims
+        .iter()
+        .any(|claim| claim.owner == owner && !claim.is_restricted)
+}
+
+/// Returns `owner`, unless another permanent member has a claim too.
+fn sole_owner(owner: AccountId, claims: &[Claim]) -> Result<AccountId, Ambiguous> {
+    let permanent = claims.iter().filter(|claim| !claim.is_temporary);
+    let owners: BTreeSet<_> = permanent.map(|claim| claim.owner).chain([owner]).collect();
+    if owners.len() > 1 {
+        return Err(Ambiguous(owners));
+    }
+    Ok(owner)
 }
 
 #[cfg(test)]
@@ -135,6 +160,25 @@ mod tests {
             resolve(None, &[open(ANA), restricted(BEN)], Reach::Everyone),
             Err(Ambiguous([ANA, BEN].into()))
         );
+    }
+
+    #[test]
+    fn allowlist_does_not_capture_a_name_before_its_server_comes() {
+        for (squatter, before) in [
+            (temporary(restricted(BEN)), Reach::Everyone),
+            (restricted(BEN), Reach::Permanent),
+        ] {
+            let known = resolve(None, &[squatter], before).unwrap();
+            assert_eq!(known, Reach::Provisional(BEN));
+            assert_eq!(resolve(None, &[temporary(open(ANA))], known), Ok(known));
+
+            for server in [open(ANA), restricted(ANA)] {
+                assert_eq!(
+                    resolve(None, &[squatter, server], known),
+                    Err(Ambiguous([ANA, BEN].into()))
+                );
+            }
+        }
     }
 
     #[test]

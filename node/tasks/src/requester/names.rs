@@ -57,7 +57,7 @@ impl Context {
                 others.retain(|claim| claim.is_temporary);
                 "temporary members do not stand in for permanent ones"
             }
-            Reach::Only(owner) => {
+            Reach::Only(owner) | Reach::Provisional(owner) => {
                 narrowed.query.owner = Some(owner);
                 others.retain(|claim| claim.owner != owner);
                 "a name that had an allowlist stands only for its owner"
@@ -101,7 +101,9 @@ impl Context {
         others: &[Claim],
     ) -> Result<Reach, TaskError> {
         let known = match self.memory.reach(name) {
-            Reach::Only(owner) if self.has_left(owner)? => Reach::Everyone,
+            Reach::Only(owner) | Reach::Provisional(owner) if self.has_left(owner)? => {
+                Reach::Everyone
+            }
             known => known,
         };
         let mut reach =
