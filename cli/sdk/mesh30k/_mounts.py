@@ -23,6 +23,7 @@ EXECUTABLE = b"\2"
 SECRETS = """
     .env.* .env-* .env_* *.env .envrc .renviron .netrc .npmrc .pypirc .pgpass .my.cnf .s3cfg .boto .htpasswd .*_history
     .ssh .gnupg .aws .azure .kube .docker/config.json .config/gcloud .config/gh .dvc/config.local huggingface/token
+    huggingface/stored_tokens
     .git/config .git/modules .git-credentials .hg/hgrc id_rsa id_dsa id_ecdsa id_ed25519 *.key *.p12 *.pfx *.jks *.kdbx
     .*token *.token token.json kaggle.json rclone.conf .cdsapirc *.tfstate client_secret*.json .vault*pass* .*api*key*
     credentials .credentials* credentials.json credentials.toml credentials.y*ml
