@@ -93,7 +93,7 @@ impl Sandbox {
             Some(init) => init,
             None => self
                 .init
-                .insert(start_init(launch, &mut self.workspace, host)?),
+                .insert(start_init(launch, &mut self.workspace, host, channel)?),
         };
         let workspace = &mut self.workspace;
         workspace.fill(launch, channel)?;
@@ -195,6 +195,7 @@ fn start_init(
     launch: &Launch,
     workspace: &mut Workspace,
     host: &mut Host,
+    channel: &mut Channel,
 ) -> Result<Init, Failure> {
     processes::check_support()?;
     if launch.is_foreign && !launch.is_held {
@@ -222,7 +223,7 @@ fn start_init(
         image::create_root(root, workspace.owner)?;
     }
     workspace.remove_mount_points()?;
-    let init = Init::start(launch, &workspace.dir, &exposure, host.descriptors)?;
+    let init = Init::start(launch, &workspace.dir, &exposure, host.descriptors, channel)?;
     workspace.adopt_mount_points()?;
     Ok(init)
 }

@@ -21,6 +21,7 @@ use rustix::time::ClockId;
 use super::broker::Broker;
 use super::bubblewrap::{self, Bubblewrap};
 use super::cgroup::Cgroup;
+use super::channel::Channel;
 use super::cpu::Cores;
 use super::exposure::{Exposure, Rule, SCAN_LIFETIME};
 use super::init::{self, Command, Link, Order, Report, Setup};
@@ -32,7 +33,7 @@ use super::seccomp::Filter;
 use super::{channel, image, landlock, sys};
 use crate::enforcement::Confinement;
 use crate::part_dir::PartDir;
-use crate::protocol::{HostPath, ImageUse, Launch, frame};
+use crate::protocol::{HostPath, ImageUse, Launch, frame, stopped_before_start};
 use crate::{descriptors, view};
 
 /// A part may have this many processes and threads per core, within [`TASKS_MIN`] and
@@ -40,6 +41,8 @@ use crate::{descriptors, view};
 const TASKS_PER_CORE: u32 = 512;
 const TASKS_MIN: u32 = 1_024;
 const TASKS_MAX: u32 = processes::LISTED_MAX as u32 / 2;
+/// How often the helper checks that the part is still wanted, while init confines itself.
+const STOP_CHECK_INTERVAL: Duration = Duration::from_millis(100);
 
 /// A running init process.
 pub(super) struct Init {
@@ -69,6 +72,18 @@ fn cannot_confine(launch: &Launch, cause: impl Display) -> Failure {
     Failure::declined(format!("cannot use {}: {cause}", launch.confinement))
 }
 
+/// Waits until init's first report can be read. Init may scan a large data set for minutes, so this
+/// fails as soon as the part is stopped or cancelled.
+fn wait_for_report(link: &Link, channel: &mut Channel) -> Result<(), Failure> {
+    while !sys::is_readable(&link.messages, STOP_CHECK_INTERVAL)? {
+        channel.update()?;
+        if channel.wanted.is_stopped {
+            return Err(stopped_before_start());
+        }
+    }
+    Ok(())
+}
+
 /// Returns how many processes and threads a part may have.
 pub(super) fn tasks_max(launch: &Launch) -> u32 {
     launch.limits.cpus.map_or(TASKS_MAX, |cpus| {
@@ -85,6 +100,7 @@ impl Init {
         dir: &PartDir,
         exposure: &Exposure,
         descriptors: Rlimit,
+        channel: &mut Channel,
     ) -> Result<Self, Failure> {
         let explain = |error: io::Error| match error.kind() {
             // A passing fault must not select a weaker confinement.
@@ -141,6 +157,11 @@ impl Init {
             init::main(&setup, &theirs)
         };
         drop(theirs);
+        if let Err(stopped) = wait_for_report(&link, channel) {
+            processes::kill_all()?;
+            return Err(stopped);
+        }
+
         let report = channel::read_frame(&link.messages)?;
         if is_in_namespaces {
             // This child has forked init into the new PID namespace, and the helper adopts that.
