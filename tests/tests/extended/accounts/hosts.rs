@@ -21,6 +21,8 @@ use super::{DUE_MAX, json};
 /// The timeout for a full key rotation. A node checks its keys every ten seconds, and needs two
 /// checks if it must first generate new ones.
 const REPLACED_MAX: Duration = Duration::from_secs(90);
+/// A host compiles and runs a module at idle priority, so other tests can delay it for minutes.
+const IDLE_WORK_MAX: Duration = Duration::from_secs(300);
 const MONTH: Duration = Duration::from_secs(31 * 86_400);
 
 struct Host {
@@ -133,7 +135,10 @@ fn host_key_rotation_loses_no_pending_work() {
         // A worker that was already exiting is gone.
         let _ = kill_process(worker, Signal::CONT);
     }
-    assert_eq!(user.ok(&format!("task wait {task}")), "kept");
+    let waiting = user.start("wait", &format!("task wait {task}"));
+    let waited = waiting.ended_within(IDLE_WORK_MAX);
+    assert_eq!(waited.code, Some(0), "{waited:?}");
+    assert_eq!(waited.stdout, "kept");
     assert_eq!(audit.finish().payments.len(), 1);
     host.is_heard(&mesh, true);
 
