@@ -64,7 +64,11 @@ fn mark(mut tasks: Vec<Task>, event: &Event) -> Vec<Task> {
     // A queued task may already wait on a host, behind one of the running tasks.
     tasks.sort_by_cached_key(|task| task.0.task.shown(TaskState::Running) == TaskState::Running);
     for Task(Funding { task, .. }) in &tasks {
-        if !task.record().is_cancelling() {
+        let is_new = match event {
+            Event::Revoked { .. } => task.record().revocation().is_none(),
+            _ => !task.record().is_cancelling(),
+        };
+        if is_new {
             task.log(event.clone());
         }
     }

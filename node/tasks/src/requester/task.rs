@@ -13,6 +13,7 @@ use mesh30k_tasks_core::record::{Event, PartState, Submission};
 use mesh30k_tasks_core::secrets::Secrets;
 use mesh30k_tasks_core::spec::{NewLimits, Program, check_mandate};
 use mesh30k_tasks_core::status::{TaskState, TaskStatus, TimelineEntry};
+use mesh30k_types::failure::Failure;
 use mesh30k_types::native::{Requirements, ResourceRequest};
 use tracing::Instrument as _;
 
@@ -204,8 +205,18 @@ impl Task {
     /// are kept and paid. The wait lasts as long as the ledger stalls. A caller may stop waiting,
     /// and the refund continues.
     pub async fn cancel(&self) -> TaskStatus {
+        self.stop(Event::Cancelling).await
+    }
+
+    /// Like [`Self::cancel`], but the jobs get no grace period, because their right was withdrawn.
+    pub async fn revoke(&self, reason: &str) -> TaskStatus {
+        let reason = Failure::forbidden(reason);
+        self.stop(Event::Revoked { reason }).await
+    }
+
+    async fn stop(&self, event: Event) -> TaskStatus {
         if !self.status().state.has_ended() {
-            self.0.task.log(Event::Cancelling);
+            self.0.task.log(event);
             self.0
                 .context
                 .backlog

@@ -18,10 +18,13 @@ pub struct Losses {
 impl<E: Effects> Driver<'_, E> {
     /// Begins to end a task that is complete, cancelled or out of time.
     pub fn check_end(&mut self) {
-        if self.is_working()
-            && let Some(cause) = self.cause_to_end()
-        {
-            self.end(cause);
+        if self.is_working() {
+            if let Some(cause) = self.cause_to_end() {
+                self.end(cause);
+            }
+        } else if self.effects.record().revocation().is_some() {
+            // A revocation also cuts short a grace period that has already begun.
+            self.interrupt_all(Interruption::Abort);
         }
     }
 
@@ -42,11 +45,14 @@ impl<E: Effects> Driver<'_, E> {
                 }
             }
         }
-        let how = if has_grace {
+        self.interrupt_all(if has_grace {
             Interruption::Stop
         } else {
             Interruption::Abort
-        };
+        });
+    }
+
+    fn interrupt_all(&mut self, how: Interruption) {
         for id in self.attempts.keys() {
             self.effects.interrupt(*id, how);
         }

@@ -311,7 +311,7 @@ impl TaskRecord {
                     },
                 );
             }
-            Event::Cancelling => self.cancellation = Some(Cancellation::Requested),
+            Event::Cancelling => _ = self.cancellation.get_or_insert(Cancellation::Requested),
             Event::Revoked { reason } => self.cancellation = Some(Cancellation::Revoked(reason)),
             Event::Ended { state, failure } => self.on_ended(at, state, failure),
             Event::Settled => {
