@@ -41,7 +41,7 @@ pub(crate) struct Dashboard {
     /// Do not open a browser.
     #[arg(long)]
     no_open: bool,
-    /// Revoke all logins to the node's dashboard, and cancel their unfinished tasks.
+    /// Revoke all dashboard logins, their unfinished tasks and the plans that they have approved.
     #[arg(long, conflicts_with_all = ["url", "key"])]
     logout: bool,
 }
@@ -66,9 +66,13 @@ fn log_out(node: &ApiClient) -> Result<Output> {
         Some(0) => {}
         Some(tasks) => out.line(format!("cancelled {}", count(tasks, "unfinished task"))),
         None => out.note(
-            "The node is starting. To cancel the tasks of the logins, repeat this command once it \
-             is ready.",
+            "The node is starting. To end the tasks and plans of the logins, repeat this command \
+             once it is ready.",
         ),
+    }
+    if answer.revoked_plans > 0 {
+        let plans = count(answer.revoked_plans, "plan");
+        out.line(format!("revoked {plans} that a login had approved"));
     }
     Ok(out)
 }

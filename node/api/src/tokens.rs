@@ -117,6 +117,8 @@ pub struct RevokeAnswer {
     /// Number of queued and running tasks that the revocation has cancelled. It is absent if the
     /// node has not loaded its tasks yet.
     pub cancelled_tasks: Option<usize>,
+    /// Number of plans whose approval came from a revoked login, and is revoked too.
+    pub revoked_plans: usize,
 }
 
 /// One row of `GET /v1/tokens`.

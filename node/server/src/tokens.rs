@@ -10,6 +10,7 @@ use mesh30k_api::tokens::{
 use mesh30k_api::work::Accepted;
 use mesh30k_ledger::types::TimeMs;
 use mesh30k_runtime::clock;
+use mesh30k_tasks::gate;
 use mesh30k_tokens::TokenError;
 use mesh30k_types::agent_name::AgentName;
 
@@ -69,7 +70,10 @@ async fn revoke(
         // The node cancels them when it loads them.
         Err(_) => None,
     };
-    Ok(Json(RevokeAnswer { cancelled_tasks }))
+    Ok(Json(RevokeAnswer {
+        cancelled_tasks,
+        revoked_plans: 0,
+    }))
 }
 
 async fn log_in(State(state): State<ApiState>) -> Answer<LoginAnswer> {
@@ -78,11 +82,20 @@ async fn log_in(State(state): State<ApiState>) -> Answer<LoginAnswer> {
 
 async fn log_out_all(State(state): State<ApiState>) -> Answer<RevokeAnswer> {
     state.tokens().log_out(None)?;
-    let cancelled_tasks = match state.member() {
-        Ok(member) => Some(member.tasks.cancel_of_logins().await?.len()),
-        Err(_) => None,
+    let Ok(member) = state.member() else {
+        return Ok(Json(RevokeAnswer {
+            cancelled_tasks: None,
+            revoked_plans: 0,
+        }));
     };
-    Ok(Json(RevokeAnswer { cancelled_tasks }))
+
+    let cancelled_tasks = Some(member.tasks.cancel_of_logins().await?.len());
+    // This holds the lock on approvals, so it must not wait at the gate.
+    let revoked_plans = gate::exempt(member.plans.revoke_approvals_of_logins()).await?;
+    Ok(Json(RevokeAnswer {
+        cancelled_tasks,
+        revoked_plans,
+    }))
 }
 
 /// A browser that logs out leaves its tasks running, like a login that expires.

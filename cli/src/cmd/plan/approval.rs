@@ -312,7 +312,7 @@ pub(super) fn revoke(session: &Session, target: &str) -> Result<Output> {
         &client,
         plans
             .iter()
-            .filter(|it| it.approval.is_some() || it.proposed_by.is_some()),
+            .filter(|it| it.approval.is_some() || it.proposed_by.is_some() || it.may_run),
     )?;
     let mut out = Output::new(&revoked);
     if revoked.is_empty() {

@@ -33,6 +33,7 @@ pub struct Run {
     /// Closed once the run has no driver.
     driver: mpsc::Sender<Message>,
     pub(super) cancel: CancellationToken,
+    revocation: CancellationToken,
     /// Where the last page of the audit log ended, so that following the log does not read it
     /// again.
     cursor: Arc<Mutex<Cursor>>,
@@ -169,11 +170,17 @@ impl Run {
         }
     }
 
+    /// Takes the grace period from the jobs that the end of this run stops, or has stopped.
+    pub(crate) fn deny_grace(&self) {
+        self.revocation.cancel();
+    }
+
     pub(super) fn new(
         context: Arc<Context>,
         view: watch::Sender<View>,
         driver: mpsc::Sender<Message>,
         cancel: CancellationToken,
+        revocation: CancellationToken,
     ) -> Self {
         let id = view.borrow().detail.run.id;
         let cursor = Arc::new(Mutex::new(Cursor::start(&context.stored(id))));
@@ -183,6 +190,7 @@ impl Run {
             view,
             driver,
             cancel,
+            revocation,
             cursor,
         }
     }

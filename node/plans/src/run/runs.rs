@@ -297,6 +297,7 @@ impl Runs {
             program: Arc::clone(&plan.program),
             driver,
             stop: CancellationToken::new(),
+            revocation: CancellationToken::new(),
             restored,
         };
         (Driver::new(id, plan, worker, stored), inbox)
@@ -315,6 +316,7 @@ impl Runs {
             driver.view.clone(),
             driver.worker.driver.clone(),
             driver.cancel.clone(),
+            driver.worker.revocation.clone(),
         );
         self.lock().insert(driver.id, run.clone());
         spawn(
@@ -334,6 +336,7 @@ impl Runs {
                 context,
                 watch::Sender::new(view),
                 closed,
+                CancellationToken::new(),
                 CancellationToken::new(),
             ),
         );

@@ -280,7 +280,10 @@ impl Worker {
     ) -> Option<(Vec<Call>, Demand)> {
         let mut cancel = pin!(async {
             self.stop.cancelled().await;
-            task.cancel().await;
+            self.revocation.run_until_cancelled(task.cancel()).await;
+            if self.revocation.is_cancelled() {
+                task.revoke("its plan was revoked").await;
+            }
             pending::<TaskStatus>().await
         });
         let mut status = task.status();

@@ -37,6 +37,8 @@ pub(super) struct Worker {
     pub(super) driver: mpsc::Sender<Message>,
     /// Cancelled when the run ends early.
     pub(super) stop: CancellationToken,
+    /// Cancelled when the plan is revoked. The run's jobs then get no grace period.
+    pub(super) revocation: CancellationToken,
     /// The monotonic time at which the run was restored after a restart.
     pub(super) restored: Option<TimeMs>,
 }

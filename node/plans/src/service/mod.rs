@@ -194,6 +194,7 @@ impl Plans {
                     timetable.forget_after(approval.signed_at);
                 }
                 record.approval = Some(approval);
+                record.approver = Some(caller);
                 record.was_approved = true;
                 record.is_revoked = false;
                 Ok(())
@@ -218,8 +219,8 @@ impl Plans {
         // The runs end first, so that a crash cannot leave a revoked plan with a run that resumes.
         let mut cancelled = Ok(());
         for row in self.0.runs.list() {
-            if row.plan == hash && is_active(&row) {
-                let outcome = self.cancel_unless_ended(&row).await;
+            if row.plan == hash {
+                let outcome = self.end_revoked_run(&row).await;
                 cancelled = cancelled.and(outcome);
             }
         }
@@ -229,8 +230,30 @@ impl Plans {
         cancelled.and(revoked)
     }
 
-    async fn cancel_unless_ended(&self, row: &RunRow) -> Result<(), PlanError> {
+    /// Revokes the plans that a dashboard login has approved, and returns their number.
+    ///
+    /// # Errors
+    /// Fails if a change cannot be stored.
+    pub async fn revoke_approvals_of_logins(&self) -> Result<usize, PlanError> {
+        let mut records = self.blocking(|shared| shared.store.all()).await;
+        records.retain(|record| record.approver == Some(Caller::Login));
+        for record in &records {
+            self.revoke(record.definition.hash.to_string()).await?;
+        }
+        Ok(records.len())
+    }
+
+    /// A failed run stays, because a new approval lets the owner resume it.
+    async fn end_revoked_run(&self, row: &RunRow) -> Result<(), PlanError> {
         let run = self.0.runs.find(&row.id.to_string())?;
+        // The jobs of a run that was cancelled earlier may still be in their grace period.
+        if is_active(row) || row.state == RunState::Cancelled {
+            run.deny_grace();
+        }
+        if !is_active(row) {
+            return Ok(());
+        }
+
         match run.cancel().await {
             Err(error) if is_active(&run.row()) => Err(error),
             _ => Ok(()),

@@ -53,6 +53,8 @@ pub(super) struct Record {
     /// plan.
     pub(super) is_revoked: bool,
     pub(super) approval: Option<Approval>,
+    /// Who has given `approval`.
+    pub(super) approver: Option<Caller>,
     /// Set while the schedule is active.
     pub(super) timetable: Option<Timetable>,
     /// The arguments with which the schedule was last activated.
@@ -336,6 +338,7 @@ impl Store {
         let revoked = Record {
             is_revoked: true,
             approval: None,
+            approver: None,
             timetable: None,
             problem: None,
             ..Record::clone(&old)
@@ -525,6 +528,7 @@ mod tests {
             was_approved: true,
             is_revoked: false,
             approval: None,
+            approver: None,
             timetable: None,
             scheduled_arguments: BTreeMap::new(),
             problem: None,

@@ -335,6 +335,7 @@ impl Shared {
             was_approved: false,
             is_revoked: false,
             approval: None,
+            approver: None,
             timetable: None,
             scheduled_arguments: BTreeMap::new(),
             problem: None,
