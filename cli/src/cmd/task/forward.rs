@@ -26,11 +26,12 @@ use mesh30k_platform::sockets::{client_uid, tcp_tables};
 use mesh30k_runtime::clock::monotonic;
 use mesh30k_runtime::open_files;
 use mesh30k_tasks::tunnels::frames;
-use mesh30k_types::connectivity::Target;
+use mesh30k_types::connectivity::{Frame, Target};
 use parking_lot::Mutex;
-use tokio::io::AsyncWriteExt as _;
+use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
 use tokio::task::spawn_blocking;
+use tokio::time::{Instant, timeout_at};
 
 use self::browser::{Entrance, HEAD_BYTES_MAX, Verdict};
 use super::RunningPart;
@@ -47,8 +48,7 @@ const WARNING_INTERVAL_MS: u64 = 30_000;
 /// How long a client of `localhost` may stay silent after the job has spoken.
 const GREETING_WAIT: Duration = Duration::from_secs(10);
 /// How long the rest of a request's headers may take.
-const HEAD_WAIT_MS: u64 = 30_000;
-const HEAD_PAUSE: Duration = Duration::from_millis(10);
+const HEAD_WAIT: Duration = Duration::from_secs(30);
 const STATUS_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Arguments of `task forward`.
@@ -222,9 +222,15 @@ impl Forwarder {
 
     async fn carry(self: Arc<Self>, mut socket: TcpStream, entrance: Entrance, port: u16) {
         let admitted = async {
-            let tunnel = Arc::clone(&self).open(&socket, port).await?;
-            match inspect(&socket, &tunnel, entrance).await {
-                Verdict::Carry => Ok(Some(tunnel)),
+            let mut tunnel = Arc::clone(&self).open(&socket, port).await?;
+            let mut start = Vec::with_capacity(HEAD_BYTES_MAX);
+            match inspect(&mut socket, &mut start, &tunnel, entrance).await {
+                Verdict::Carry => {
+                    if !start.is_empty() {
+                        frames::write(&mut tunnel, &Frame::Data(start)).await?;
+                    }
+                    Ok(Some(tunnel))
+                }
                 Verdict::Redirect(url) => {
                     // This fails only if the browser has left.
                     drop(redirect(&mut socket, &url).await);
@@ -278,8 +284,13 @@ impl Forwarder {
     }
 }
 
-/// Judges a connection by the client's first bytes, without consuming them.
-async fn inspect(socket: &TcpStream, tunnel: &TcpStream, entrance: Entrance) -> Verdict {
+/// Judges a connection by the client's first bytes, which it reads into `start`.
+async fn inspect(
+    socket: &mut TcpStream,
+    start: &mut Vec<u8>,
+    tunnel: &TcpStream,
+    entrance: Entrance,
+) -> Verdict {
     let job_speaks_first = async {
         // A lost tunnel has nothing to deliver.
         let has_spoken = tunnel.peek(&mut [0]).await.is_ok_and(|bytes| bytes > 0);
@@ -295,18 +306,17 @@ async fn inspect(socket: &TcpStream, tunnel: &TcpStream, entrance: Entrance) -> 
         }
     };
     let client_speaks = async {
-        let mut start = vec![0; HEAD_BYTES_MAX];
-        let mut deadline = None;
+        let mut head = socket.take(HEAD_BYTES_MAX as u64);
+        // A client that has left gets nothing.
+        drop(head.read_buf(start).await);
+        let deadline = Instant::now() + HEAD_WAIT;
         loop {
-            // A client that has left gets nothing.
-            let bytes = socket.peek(&mut start).await.unwrap_or(0);
-            if let Some(verdict) = browser::judge(&start[..bytes], entrance) {
+            if let Some(verdict) = browser::judge(start, entrance) {
                 return verdict;
             }
-            if monotonic() >= *deadline.get_or_insert_with(|| monotonic().plus_ms(HEAD_WAIT_MS)) {
+            let Ok(Ok(1..)) = timeout_at(deadline, head.read_buf(start)).await else {
                 return Verdict::Refuse("its HTTP request stayed incomplete".to_owned());
-            }
-            tokio::time::sleep(HEAD_PAUSE).await;
+            };
         }
     };
     tokio::select! {
