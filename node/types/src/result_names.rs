@@ -55,8 +55,8 @@ pub fn original_path(path: &str) -> String {
     Vec::from_iter(names).join("/")
 }
 
-/// Ignores case, as some file systems do.
-fn is_data(name: &str) -> bool {
+/// Returns whether a file with this name is data. Ignores case, as some file systems do.
+pub fn is_data(name: &str) -> bool {
     let name = name.to_ascii_lowercase();
     if name.starts_with('.') {
         return HIDDEN_DATA.split(' ').any(|hidden| hidden == name);

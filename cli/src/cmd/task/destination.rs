@@ -24,9 +24,11 @@ use mesh30k_config::running::data_home;
 use mesh30k_types::blob::check_path;
 use mesh30k_types::native::{OUT_DIR, Outputs};
 use mesh30k_types::output::{OutputIndex, PathSample};
+use mesh30k_types::result_names::is_data;
 
 use super::archive::copy_exact;
 use super::output_dir::{Consent, Names, Origin, OutputDir, Producer, Remedy, resolve_link};
+use super::tree::tracked_files;
 use crate::confirm::is_confirmed;
 use crate::output::note;
 
@@ -388,10 +390,18 @@ fn first_name(path: &str) -> &str {
 }
 
 /// Returns whether a canonical directory has files that run without being asked for. It does if it
-/// contains the task's `work_dir`, or is a Git repository or a home directory.
+/// contains the task's `work_dir` or tracked source code, or is a Git repository or a home
+/// directory.
 pub(super) fn is_project(dir: &Path, work_dir: Option<&Path>) -> bool {
     work_dir.is_some_and(|work_dir| work_dir.starts_with(dir))
         || [".git", ".ssh", ".profile", ".bashrc", ".zshrc"]
             .iter()
             .any(|name| dir.join(name).exists())
+        || tracked_files(dir).iter().any(|path| is_source_code(path))
+}
+
+/// Hidden files do not count, because `.gitkeep` and `.gitignore` often mark a place for results.
+fn is_source_code(path: &Path) -> bool {
+    let name = path.file_name().unwrap_or_default().to_string_lossy();
+    !name.starts_with('.') && !is_data(&name)
 }

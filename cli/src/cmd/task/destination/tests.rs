@@ -180,6 +180,28 @@ fn hostile_host_plants_no_code_even_with_consent() {
 }
 
 #[test]
+fn directory_with_tracked_source_code_needs_consent() {
+    let project = Project::with(&[
+        "web/package.json",
+        "web/src/main.js",
+        "results/.gitkeep",
+        "results/fit.txt",
+    ]);
+    for arguments in [["init", "-q"], ["add", "."]] {
+        let mut git = Command::new("git");
+        git.current_dir(project.path("")).args(arguments);
+        assert!(git.status().unwrap().success());
+    }
+
+    let consent = Consent::default();
+    project.deliver(Outputs::OutDir, Some("web"), consent, &["package.json"]);
+    project.deliver(Outputs::OutDir, Some("results"), consent, &["fit.txt"]);
+
+    assert_eq!(project.read("web/package.json"), "mine");
+    assert_eq!(project.read("results/fit.txt"), CONTENT);
+}
+
+#[test]
 fn results_stay_outside_the_project_by_default() {
     let project = Project::with(&[]);
     let files = ".git/config .hydra/a.yaml test_a.py";

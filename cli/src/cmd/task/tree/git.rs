@@ -97,7 +97,7 @@ impl IgnoreRules {
         let mut paths = vec![dir.join(".gitignore")];
         let is_top = is_repository(dir);
         if is_top {
-            self.tracked.extend(git_paths(dir, &["ls-files", "-z"], 0));
+            self.tracked.extend(tracked_files(dir));
             paths.extend(git_paths(
                 dir,
                 &["rev-parse", "--git-path", "info/exclude"],
@@ -127,6 +127,11 @@ impl IgnoreRules {
             },
         );
     }
+}
+
+/// Returns the files below `dir` that git tracks. There are none without git or a repository.
+pub(in crate::cmd::task) fn tracked_files(dir: &Path) -> Vec<PathBuf> {
+    git_paths(dir, &["ls-files", "-z"], 0)
 }
 
 fn is_repository(dir: &Path) -> bool {
