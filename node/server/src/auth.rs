@@ -109,9 +109,10 @@ impl Auth {
                 || request.uri().path().starts_with("/v1/tasks") =>
             {
                 return Err(ApiError::unauthorized(
-                    "your token is no longer valid (it is unknown, expired or revoked); ask the \
-                     node's owner to run `mesh30k node token add NAME --jobs`, and save the new \
-                     token with `mesh30k node token use URL`",
+                    "your token is no longer valid (it is unknown, expired, rotated or revoked); \
+                     ask the node's owner for its new secret, or for a token from \
+                     `mesh30k node token add NAME --jobs`, and save that with \
+                     `mesh30k node token use URL`",
                 ));
             }
             None => "the token is unknown, expired or revoked",
