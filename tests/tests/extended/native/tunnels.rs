@@ -33,7 +33,15 @@ pub(crate) struct Forwarded {
 impl Forwarded {
     /// Starts `mesh30k` with `arguments`.
     pub(crate) fn start(user: &Member, name: &str, arguments: &str) -> Self {
-        let command = start(user, name, &format!("exec mesh30k {arguments} </dev/null"));
+        Self::of(start(
+            user,
+            name,
+            &format!("exec mesh30k {arguments} </dev/null"),
+        ))
+    }
+
+    /// Waits until a command forwards its port.
+    pub(crate) fn of(command: Background) -> Self {
         let (address, id) = wait_until("the port is forwarded", OUTCOME_TIMEOUT, || {
             let said = command.said();
             let parse = || {

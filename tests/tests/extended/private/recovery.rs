@@ -175,10 +175,18 @@ fn member_that_missed_a_recovery_catches_up_before_it_serves() {
         "{removal:?}"
     );
     let removed_at = ana.api().status().unwrap().final_height;
+    let warning = "the removal of cleo is not confirmed by ben";
+    ana.prints("status", warning);
 
     ben.resume();
     ben.wait_ready();
     assert!(ben.api().status().unwrap().final_height >= removed_at);
+    wait_until("ben has confirmed it", OUTCOME_TIMEOUT, || match unwrapped(
+        &ana.shell.run(&["status"]).stdout,
+    ) {
+        said if said.contains(warning) => Err(said),
+        _ => Ok(()),
+    });
 }
 
 #[test]
