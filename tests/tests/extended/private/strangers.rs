@@ -19,7 +19,7 @@ use mesh30k_tests::member::Member;
 use super::tunnels;
 
 /// Lane frame kinds.
-const REQUEST: u8 = 1;
+pub(super) const REQUEST: u8 = 1;
 const UNSUPPORTED: u8 = 6;
 /// An unknown enum variant in Borsh and in postcard, an unknown envelope version, and an unknown
 /// Raft tag.
@@ -73,23 +73,18 @@ async fn is_handled(mut stream: Stream, body: &[u8]) -> bool {
     !String::from_utf8_lossy(&answer).contains("not a member")
 }
 
-/// Connects to `target` with `key`, tries all `services` and `requests`, and returns the protocols
-/// that were served.
-fn served(target: &Member, key: Keypair, requests: Vec<(Lane, Vec<u8>)>) -> BTreeSet<String> {
+/// Connects to `target` with `key`, and runs `probe` with the means to open streams to it.
+pub(super) fn connected<T>(
+    target: &Member,
+    key: Keypair,
+    probe: impl AsyncFnOnce(&mut libp2p_stream::Control, PeerId) -> T,
+) -> T {
     let status: Status = target.api().get("/v1/status").unwrap();
     let peer: PeerId = status.peer_id.parse().unwrap();
     let address: Multiaddr = format!("/ip4/127.0.0.1/tcp/{}/p2p/{peer}", target.p2p_port)
         .parse()
         .unwrap();
     let gossip = services(&status).pop().unwrap();
-    let services = services(&status)
-        .into_iter()
-        .map(|protocol| (protocol, None));
-    let tries = services.chain(
-        requests
-            .into_iter()
-            .map(|(lane, body)| (lane.to_string(), Some(body))),
-    );
     let probe = async {
         let mut swarm = SwarmBuilder::with_existing_identity(key)
             .with_tokio()
@@ -109,6 +104,30 @@ fn served(target: &Member, key: Keypair, requests: Vec<(Lane, Vec<u8>)>) -> BTre
             .unwrap();
         swarm.dial(address).unwrap();
         tokio::spawn(swarm.for_each(|_| async {}));
+        probe(&mut streams, peer).await
+    };
+    let runtime = tokio::runtime::Builder::new_current_thread()
+        .enable_all()
+        .build()
+        .unwrap();
+    runtime
+        .block_on(async { tokio::time::timeout(PROBE_TIMEOUT, probe).await })
+        .unwrap()
+}
+
+/// Connects to `target` with `key`, tries all `services` and `requests`, and returns the protocols
+/// that were served.
+fn served(target: &Member, key: Keypair, requests: Vec<(Lane, Vec<u8>)>) -> BTreeSet<String> {
+    let status: Status = target.api().get("/v1/status").unwrap();
+    let services = services(&status)
+        .into_iter()
+        .map(|protocol| (protocol, None));
+    let tries = services.chain(
+        requests
+            .into_iter()
+            .map(|(lane, body)| (lane.to_string(), Some(body))),
+    );
+    connected(target, key, async |streams, peer| {
         let mut served = BTreeSet::new();
         for (protocol, body) in tries {
             let opened = streams
@@ -133,14 +152,7 @@ fn served(target: &Member, key: Keypair, requests: Vec<(Lane, Vec<u8>)>) -> BTre
             served.extend(is_served.then_some(protocol));
         }
         served
-    };
-    let runtime = tokio::runtime::Builder::new_current_thread()
-        .enable_all()
-        .build()
-        .unwrap();
-    runtime
-        .block_on(async { tokio::time::timeout(PROBE_TIMEOUT, probe).await })
-        .unwrap()
+    })
 }
 
 #[test]
