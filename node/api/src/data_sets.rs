@@ -29,6 +29,17 @@ pub struct DataSet {
     pub dir: PathBuf,
 }
 
+/// Response of `POST /v1/data-sets`.
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
+pub struct AddedDataSet {
+    pub name: DirName,
+    /// The canonical path.
+    pub dir: PathBuf,
+    /// The files and directories that jobs cannot open now, relative to `dir`. The node looks only
+    /// at the entries near the top of a large data set.
+    pub hidden: Vec<String>,
+}
+
 /// Response of `POST /v1/data-sets/{name}/remove`.
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct RemovedDataSet {

@@ -2,7 +2,9 @@
 
 use axum::Json;
 use axum::extract::State;
-use mesh30k_api::data_sets::{DataSearch, DataSet, MemberData, RemovedDataSet, check_search};
+use mesh30k_api::data_sets::{
+    AddedDataSet, DataSearch, DataSet, MemberData, RemovedDataSet, check_search,
+};
 use mesh30k_api::routes;
 use mesh30k_types::failure::{Failure, FailureCode};
 use mesh30k_types::host_dir::DirName;
@@ -26,7 +28,7 @@ async fn list(State(state): State<ApiState>) -> Answer<Vec<DataSet>> {
     Ok(Json(state.member()?.tasks.machine().data_sets()))
 }
 
-async fn add(State(state): State<ApiState>, Body(data_set): Body<DataSet>) -> Answer<DataSet> {
+async fn add(State(state): State<ApiState>, Body(data_set): Body<DataSet>) -> Answer<AddedDataSet> {
     if data_set.dir.is_relative() {
         return Err(ApiError::bad_request(
             "the directory of a data set needs an absolute path",

@@ -7,7 +7,7 @@ use std::time::Duration;
 use std::{fs, io};
 
 use futures::future::join_all;
-use mesh30k_api::data_sets::{DATA_SETS_MAX, DataSet};
+use mesh30k_api::data_sets::{AddedDataSet, DATA_SETS_MAX, DataSet};
 use mesh30k_config::running::data_home;
 use mesh30k_native::{DataDirError, HostLink, JobView, Runner};
 use mesh30k_runtime::budget::KeyedBudget;
@@ -97,7 +97,7 @@ impl DataSets {
         &self,
         runner: &Runner,
         DataSet { name, dir }: DataSet,
-    ) -> Result<DataSet, Failure> {
+    ) -> Result<AddedDataSet, Failure> {
         let view = runner.view().await?;
         let wanted = HostDir {
             name: name.clone(),
@@ -108,10 +108,10 @@ impl DataSets {
             let wallets = data_home()
                 .ok()
                 .map(|home| home.canonicalize().unwrap_or(home));
-            view.check_data_set(&place.dir, wallets.as_slice())?;
-            Ok((HostLink::read_only(wanted, &place.dir)?, place))
+            let hidden = view.check_data_set(&place.dir, wallets.as_slice())?;
+            Ok((HostLink::read_only(wanted, &place.dir)?, place, hidden))
         };
-        let (link, place) = blocking(check)
+        let (link, place, hidden) = blocking(check)
             .await
             .map_err(|error| Failure::invalid(error.to_string()))?;
         runner.try_data_set(link).await?;
@@ -123,9 +123,13 @@ impl DataSets {
             _ if places.len() > DATA_SETS_MAX => Err(Failure::invalid(format!(
                 "the node has {DATA_SETS_MAX} data sets, which is the limit; remove one"
             ))),
-            _ => Ok(DataSet {
+            _ => Ok(AddedDataSet {
                 name,
                 dir: place.dir,
+                hidden: hidden
+                    .iter()
+                    .map(|path| path.display().to_string())
+                    .collect(),
             }),
         })
         .await
@@ -144,10 +148,10 @@ impl DataSets {
         .await
     }
 
-    async fn change(
+    async fn change<T>(
         &self,
-        edit: impl FnOnce(&mut BTreeMap<DirName, Place>) -> Result<DataSet, Failure>,
-    ) -> Result<DataSet, Failure> {
+        edit: impl FnOnce(&mut BTreeMap<DirName, Place>) -> Result<T, Failure>,
+    ) -> Result<T, Failure> {
         let file = self.file.lock().await;
         let mut places = self.places.lock().clone();
         let changed = edit(&mut places)?;

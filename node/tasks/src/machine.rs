@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use mesh30k_api::data_sets::{DataSet, RemovedDataSet};
+use mesh30k_api::data_sets::{AddedDataSet, DataSet, RemovedDataSet};
 use mesh30k_api::diagnosis::{Finding, FindingKind, Severity};
 use mesh30k_api::jobs::{JobList, StoppedJobs, UncollectedResults};
 use mesh30k_api::resources::{OfferState, ResourceOffer};
@@ -117,7 +117,7 @@ impl Machine {
     ///
     /// # Errors
     /// Fails if the name is taken, or if jobs must not or cannot read the directory.
-    pub async fn add_data_set(&self, data_set: DataSet) -> Result<DataSet, Failure> {
+    pub async fn add_data_set(&self, data_set: DataSet) -> Result<AddedDataSet, Failure> {
         Box::pin(
             self.executor
                 .data_sets

@@ -1,14 +1,15 @@
 //! `mesh30k node data`: the data sets that hosts offer to native jobs.
 
-use std::path::{self, PathBuf};
+use std::path::{self, Path, PathBuf};
 
 use anyhow::{Context as _, Result};
 use clap::Subcommand;
-use mesh30k_api::data_sets::{DataSearch, DataSet};
+use mesh30k_api::data_sets::{AddedDataSet, DataSearch, DataSet};
 use mesh30k_api::routes;
 use mesh30k_client::ClientError;
 use mesh30k_terminal::count;
 use mesh30k_types::host_dir::DirName;
+use mesh30k_types::output::PathSample;
 use serde_json::json;
 
 use crate::output::or_dash;
@@ -20,7 +21,8 @@ use crate::session::Session;
 pub(crate) enum Data {
     /// Offer a directory, read-only, to everyone who may run native jobs here.
     ///
-    /// Jobs cannot open the files that other users cannot read, or that are named like secrets.
+    /// Jobs can read every file in it that other users of this machine can read, except for some
+    /// well-known names of secrets.
     #[command(after_help = "Example: mesh30k node data add imagenet /data/imagenet")]
     Add {
         /// The name that jobs ask for. Use the same name only for the same content on every host.
@@ -42,28 +44,7 @@ pub(crate) enum Data {
 impl Data {
     pub(super) fn run(self, session: &Session) -> Result<Output> {
         match self {
-            Self::Add { name, dir } => {
-                let wanted = DataSet {
-                    name,
-                    dir: path::absolute(&dir)?,
-                };
-                let added = session
-                    .client()?
-                    .as_owner()?
-                    .call_without_timeout(routes::ADD_DATA_SET.with(&wanted));
-                let added: DataSet =
-                    added.with_context(|| format!("cannot offer {}", dir.display()))?;
-                let mut out = Output::new(&added).with_line(format!(
-                    "added {}: {}",
-                    added.name,
-                    added.dir.display()
-                ));
-                out.hint(format_args!(
-                    "Try it with `mesh30k run --data {0} -- ls {0}/`.",
-                    added.name
-                ));
-                Ok(out)
-            }
+            Self::Add { name, dir } => add(session, name, &dir),
             Self::List => list(session),
             Self::Remove { name } => {
                 let removed = session
@@ -78,6 +59,40 @@ impl Data {
             }
         }
     }
+}
+
+fn add(session: &Session, name: DirName, dir: &Path) -> Result<Output> {
+    let wanted = DataSet {
+        name,
+        dir: path::absolute(dir)?,
+    };
+    let added = session
+        .client()?
+        .as_owner()?
+        .call_without_timeout(routes::ADD_DATA_SET.with(&wanted));
+    let added: AddedDataSet = added.with_context(|| format!("cannot offer {}", dir.display()))?;
+
+    let mut out =
+        Output::new(&added).with_line(format!("added {}: {}", added.name, added.dir.display()));
+    out.hint(
+        "Everyone who may run jobs here can read each file in it that other users of this machine \
+         can read, including keys and the files that you add later. To hide a file or a \
+         directory, run `chmod o-rwx` on it.",
+    );
+    let mut hidden = PathSample::default();
+    for path in &added.hidden {
+        hidden.add(path);
+    }
+    if hidden.count() > 0 {
+        out.hint(format_args!(
+            "At least these are hidden, by their mode or by a well-known name of a secret: {hidden}"
+        ));
+    }
+    out.hint(format_args!(
+        "Try it with `mesh30k run --data {0} -- ls {0}/`.",
+        added.name
+    ));
+    Ok(out)
 }
 
 fn list(session: &Session) -> Result<Output> {

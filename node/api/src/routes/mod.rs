@@ -188,7 +188,8 @@ routes! {
     /// List this machine's data sets
     DATA_SETS: GET "/v1/data-sets", Administer => Vec<data_sets::DataSet>;
     /// Offer a directory of this machine to native jobs
-    ADD_DATA_SET: POST "/v1/data-sets", Administer, with data_sets::DataSet => data_sets::DataSet;
+    ADD_DATA_SET: POST "/v1/data-sets", Administer,
+        with data_sets::DataSet => data_sets::AddedDataSet;
     /// Ask the members for their data sets, and which paths their jobs find
     SEARCH_DATA_SETS: POST "/v1/data-sets/search", StageJobs + via,
         with data_sets::DataSearch => Vec<data_sets::MemberData>;

@@ -41,8 +41,8 @@ pub enum DataDirError {
     )]
     Private(PathBuf),
     #[error(
-        "jobs could not read {0:?}, because other users cannot; choose a directory without it, or \
-         run `chmod a+rX` on it if it is not private"
+        "jobs could not read {0:?}, because other users cannot; run `chmod a+rX` on it if it is \
+         not private"
     )]
     Unreadable(PathBuf),
     #[error(
@@ -69,8 +69,12 @@ impl JobView {
     }
 
     /// Checks that jobs may and can read the canonical directory `dir`. `key_dirs` are further
-    /// private directories.
-    pub fn check_data_set(&self, dir: &Path, key_dirs: &[PathBuf]) -> Result<(), DataDirError> {
+    /// private directories. Returns the checked entries that jobs cannot open, relative to `dir`.
+    pub fn check_data_set(
+        &self,
+        dir: &Path,
+        key_dirs: &[PathBuf],
+    ) -> Result<Vec<PathBuf>, DataDirError> {
         let home = std::env::home_dir().and_then(|home| home.canonicalize().ok());
         let private = self
             .access
@@ -82,33 +86,34 @@ impl JobView {
             .chain(key_dirs.iter().cloned())
             .chain(CLOSED_DIRS.map(PathBuf::from))
             .collect();
-        match exposed_by(dir, &closed, home.as_deref()) {
-            Some(exposed) => Err(DataDirError::Private(exposed)),
-            None => self.check_entries(dir),
+        if let Some(exposed) = exposed_by(dir, &closed, home.as_deref()) {
+            return Err(DataDirError::Private(exposed));
         }
+        if has_secret_name(dir) {
+            return Err(DataDirError::Private(dir.to_owned()));
+        }
+        if !is_public(dir, &dir.metadata()?) {
+            return Err(DataDirError::Unreadable(dir.to_owned()));
+        }
+        self.check_entries(dir)
     }
 
-    fn check_entries(&self, dir: &Path) -> Result<(), DataDirError> {
+    fn check_entries(&self, dir: &Path) -> Result<Vec<PathBuf>, DataDirError> {
         let mut access = self.access.clone();
         access.readable.push(HostPath(dir.to_owned()));
         let mut pending = VecDeque::from([dir.to_owned()]);
         let mut entries_left = CHECKED_ENTRIES_MAX;
+        let mut hidden = Vec::new();
         while let Some(path) = pending.pop_front() {
             let metadata = path.symlink_metadata()?;
-            if path.ends_with("lost+found") || (path != dir && has_secret_name(&path)) {
-                continue;
-            }
-
             if metadata.is_symlink() {
                 if path.exists() && view::resolve(self.confinement, &access, &path).is_none() {
                     return Err(DataDirError::Link(path));
                 }
             } else if !metadata.is_dir() && !metadata.is_file() {
                 return Err(DataDirError::Special(path));
-            } else if has_secret_name(&path) {
-                return Err(DataDirError::Private(path));
             } else if !is_public(&path, &metadata) {
-                return Err(DataDirError::Unreadable(path));
+                hidden.extend(path.strip_prefix(dir).map(Path::to_owned));
             } else if metadata.is_dir() {
                 for entry in fs::read_dir(path)?.take(entries_left) {
                     pending.push_back(entry?.path());
@@ -116,7 +121,7 @@ impl JobView {
                 }
             }
         }
-        Ok(())
+        Ok(hidden)
     }
 }
 

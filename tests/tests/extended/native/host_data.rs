@@ -86,7 +86,18 @@ fn parts_go_to_the_data_set(ana: &Member, ben: &Member, dir: &str) {
         &format!("mkfifo {dir}/pipe; ! mesh30k node data add images {dir} && rm {dir}/pipe"),
         &["is a socket, a pipe or a device"],
     );
-    ok(ben, &format!("mesh30k node data add images {dir}"));
+    exits(
+        ben,
+        0,
+        &format!(
+            "touch {dir}/.env {dir}/deploy.pem; chmod o-rwx {dir}/deploy.pem; \
+             mesh30k node data add images {dir}"
+        ),
+        &[
+            "other users of this machine can read",
+            "a secret: .env, deploy.pem",
+        ],
+    );
     assert!(ok(ana, "mesh30k node data list").contains("images ben"));
     assert_eq!(ok(ana, read), "images images images images");
 

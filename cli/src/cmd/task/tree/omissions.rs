@@ -160,6 +160,7 @@ mod tests {
             ".aws/config",
             "tls/server.KEY",
             ".hf_token",
+            ".cache/huggingface/stored_tokens",
         ] {
             assert!(stays(name), "{name}");
         }
