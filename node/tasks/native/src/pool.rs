@@ -48,6 +48,12 @@ const RESERVED_HELPERS_MAX: usize = 8;
 /// A helper hears of the use of a tunnel at most this often.
 const USE_REPORT_INTERVAL: Duration = Duration::from_millis(500);
 
+/// Tells the owner of a directory when no program can write there any more: its sender closes.
+///
+/// A run keeps its lease until it ends. If it is dropped, its helper keeps the lease until it has
+/// killed the program and exited.
+pub(crate) type Lease = watch::Receiver<()>;
+
 pub(crate) struct HelperPool {
     command: Vec<OsString>,
     idle: Arc<Mutex<Vec<Helper>>>,
@@ -66,6 +72,7 @@ pub(crate) struct Controls {
     pub(crate) usage: watch::Sender<Option<RunUsage>>,
     pub(crate) file_queries: FileQueries,
     pub(crate) portal: Portal,
+    pub(crate) lease: Option<Lease>,
 }
 
 impl Default for Controls {
@@ -78,6 +85,7 @@ impl Default for Controls {
             usage: watch::Sender::default(),
             file_queries: FileQueries::default(),
             portal: Portal::default(),
+            lease: None,
             trees: Arc::new(|_| Err(Failure::internal("this program has no mounts"))),
         }
     }
@@ -102,6 +110,8 @@ struct Helper {
     requests: UnixStream,
     replies: BufReader<ChildStdout>,
     reaper: JoinHandle<()>,
+    /// The lease of the running part. The reaper shares it.
+    lease: Arc<Mutex<Option<Lease>>>,
     /// A helper that has run a foreign job keeps its low priority.
     is_foreign: bool,
     was_used: bool,
@@ -151,8 +161,10 @@ impl HelperPool {
         helper.is_foreign = launch.is_foreign;
         helper.task = launch.task;
         launch.dir = helper.dir.get_or_insert(launch.dir).clone();
+        *helper.lease.lock() = controls.lease.take();
         match helper.exchange(&launch, &mut controls).await {
             Ok(outcome) => {
+                *helper.lease.lock() = None;
                 // After a failure, the helper's directory may be unusable.
                 let dir = helper.dir.filter(|_| outcome.is_ok());
                 self.idle.lock().push(Helper {
@@ -223,6 +235,8 @@ impl HelperPool {
         let pid = child.id();
         let replies = BufReader::new(child.stdout.take().ok_or(io::ErrorKind::BrokenPipe)?);
         let idle = Arc::downgrade(&self.idle);
+        let lease = Arc::new(Mutex::new(None));
+        let held_until_exit = Arc::clone(&lease);
         let reaper = tokio::spawn(async move {
             while tokio::time::timeout(IDLE_TIMEOUT, child.wait())
                 .await
@@ -230,12 +244,14 @@ impl HelperPool {
             {
                 retire_if_unused(&idle, pid);
             }
+            drop(held_until_exit);
         });
         Ok(Helper {
             pid,
             requests,
             replies,
             reaper,
+            lease,
             is_foreign,
             was_used: true,
             dir: None,

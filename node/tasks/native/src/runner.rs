@@ -35,7 +35,7 @@ use crate::gpu::GpuSet;
 use crate::live_files::FileQueries;
 use crate::logs::Logs;
 use crate::part_dir::PartDir;
-use crate::pool::{Controls, HelperPool};
+use crate::pool::{Controls, HelperPool, Lease};
 use crate::portal::Portal;
 use crate::protocol::{
     self, Access, Archive, CheckpointPlan, Features, HostLink, HostPath, Launch, Limits,
@@ -153,6 +153,8 @@ pub(crate) struct Tool {
     pub(crate) needs_network: bool,
     /// The servers that it may reach even if they are on this machine.
     pub(crate) servers: Vec<Server>,
+    /// The lease of the writable directories.
+    pub(crate) lease: Option<Lease>,
 }
 
 pub(crate) struct ToolOutput {
@@ -399,7 +401,7 @@ impl Runner {
             .into();
         add_links(vec![link], &mut trial);
         trial.limits.time_ms = Some(TRIAL_TIMEOUT_MS);
-        match Box::pin(self.capture(trial)).await?.exit {
+        match Box::pin(self.capture(trial, None)).await?.exit {
             Exit::Code(0) => Ok(()),
             _ => Err(Failure::declined(
                 "a trial job cannot enter it; check the permissions of its parents",
@@ -503,6 +505,7 @@ impl Runner {
             stop: run.stop,
             progress: run.hold.unwrap_or_default(),
             trees: run.trees,
+            lease: None,
         };
         let followed = Box::pin(run.logs.follow(
             launch.logs.to_path_buf(),
@@ -542,7 +545,7 @@ impl Runner {
         launch.access.writable = host_paths(tool.writable.into_iter().chain([tool.work_dir]))?;
         launch.limits.time_ms = u64::try_from(tool.timeout.as_millis()).ok();
         launch.limits.written_bytes = Some(tool.bytes_max);
-        self.capture(launch).await
+        self.capture(launch, tool.lease).await
     }
 
     /// Returns a launch without a command, with a new directory and a temporary output.
@@ -595,22 +598,18 @@ impl Runner {
         })
     }
 
-    async fn capture(&self, launch: Launch) -> Result<ToolOutput, Failure> {
+    async fn capture(&self, launch: Launch, lease: Option<Lease>) -> Result<ToolOutput, Failure> {
         let file = TempArchive(launch.output.to_path_buf());
-        Ok(
-            match self
-                .0
-                .helpers
-                .run(launch, Controls::default())
-                .await?
-                .archive
-            {
-                Archive::InMemory(bytes) => ToolOutput::read(Cursor::new(bytes))?,
-                Archive::InFile => tokio::task::spawn_blocking(move || file.read())
-                    .await
-                    .map_err(io::Error::from)??,
-            },
-        )
+        let controls = Controls {
+            lease,
+            ..Controls::default()
+        };
+        Ok(match self.0.helpers.run(launch, controls).await?.archive {
+            Archive::InMemory(bytes) => ToolOutput::read(Cursor::new(bytes))?,
+            Archive::InFile => tokio::task::spawn_blocking(move || file.read())
+                .await
+                .map_err(io::Error::from)??,
+        })
     }
 
     async fn machine(&self) -> Result<&Machine, Failure> {
@@ -688,7 +687,7 @@ impl Runner {
             time_ms: Some(TRIAL_TIMEOUT_MS),
             ..Limits::default()
         };
-        Ok(Box::pin(self.capture(trial)).await?.exit)
+        Ok(Box::pin(self.capture(trial, None)).await?.exit)
     }
 }
 

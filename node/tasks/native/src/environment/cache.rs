@@ -25,6 +25,7 @@ use tokio::task::spawn_blocking;
 
 pub use self::writable::{CacheLease, Caches};
 use crate::part_dir::remove_tree;
+use crate::pool::Lease;
 
 /// The subdirectory of a build that is kept.
 pub(super) const PREFIX: &str = "prefix";
@@ -34,8 +35,6 @@ const BUILDS_MAX: usize = 2;
 const PENDING_MAX: usize = 64;
 /// For this long after a build has failed, parts get its failure instead of another build.
 const FAILURE_TTL: Duration = Duration::from_secs(60);
-/// The helper of a dropped build gets this long to kill its tool, before the directory is deleted.
-const KILL_WAIT: Duration = Duration::from_secs(1);
 /// Each file and directory counts with at least this size, in bytes.
 const BLOCK_BYTES: u64 = 4_096;
 
@@ -194,13 +193,13 @@ impl Cache {
     }
 
     /// Waits for an environment, and starts `build` unless the key is known. It gets a directory,
-    /// in which it must create [`PREFIX`].
+    /// in which it must create [`PREFIX`], and a lease for the programs that write there.
     ///
-    /// A build is dropped when its last waiter leaves.
+    /// A build is dropped when its last waiter leaves. Its directory stays until the lease ends.
     pub(super) async fn get_or_build<F>(
         self: &Arc<Self>,
         key: Hash,
-        build: impl FnOnce(PathBuf) -> F,
+        build: impl FnOnce(PathBuf, Lease) -> F,
     ) -> Result<Prefix, Failure>
     where
         F: Future<Output = Result<(), Failure>> + Send + 'static,
@@ -216,9 +215,13 @@ impl Cache {
             cache: Arc::clone(self),
             key,
         };
-        let build = Box::pin(build(self.entry_dir(key)));
+        let (leases, lease) = watch::channel(());
+        let build = Box::pin(build(self.entry_dir(key), lease));
         tokio::spawn(async move {
-            let filled = pending.cache.fill(key, build, sender.closed()).await;
+            let filled = pending
+                .cache
+                .fill(key, build, leases, sender.closed())
+                .await;
             let Some(outcome) = filled.transpose() else {
                 return;
             };
@@ -283,6 +286,7 @@ impl Cache {
         self: &Arc<Self>,
         key: Hash,
         build: impl Future<Output = Result<(), Failure>>,
+        leases: watch::Sender<()>,
         unwanted: impl Future<Output = ()>,
     ) -> Result<Option<Prefix>, Failure> {
         let dir = self.entry_dir(key);
@@ -293,7 +297,7 @@ impl Cache {
         };
         let Some(finished) = unless(unwanted, in_turn).await else {
             tracing::debug!(%key, "dropped a build that no job waits for");
-            tokio::time::sleep(KILL_WAIT).await;
+            leases.closed().await;
             remove(dir).await?;
             return Ok(None);
         };
@@ -456,16 +460,17 @@ mod tests {
         let key = Hash::of(b"image");
         let (started, has_started) = oneshot::channel();
         let (alive, mut has_ended) = oneshot::channel::<()>();
-        let endless = cache.get_or_build(key, |_| async move {
+        let endless = cache.get_or_build(key, |dir, lease| async move {
             let _alive = alive;
-            started.send(()).unwrap();
+            fs::create_dir(&dir).unwrap();
+            started.send((dir, lease)).unwrap();
             std::future::pending().await
         });
 
         // The first waiter leaves once a second one has come.
-        let second = tokio::select! {
+        let ((build_dir, lease), second) = tokio::select! {
             outcome = endless => panic!("{outcome:?}"),
-            second = async { has_started.await.map(|()| cache.get(key)) } => second.unwrap(),
+            given = has_started => (given.unwrap(), cache.get(key)),
         };
         tokio::task::yield_now().await;
         assert_eq!(
@@ -475,7 +480,12 @@ mod tests {
 
         drop(second);
         has_ended.await.unwrap_err();
-        let built = cache.get_or_build(key, |dir| async move {
+
+        // The directory outlasts the helper, so the next build finds nothing that it writes late.
+        fs::write(build_dir.join("late"), "").unwrap();
+        drop(lease);
+        let built = cache.get_or_build(key, |dir, _| async move {
+            assert!(!dir.exists());
             Ok(fs::create_dir_all(dir.join(PREFIX))?)
         });
         assert!(built.await.unwrap().path().is_dir());

@@ -16,6 +16,7 @@ use tokio::time::Instant;
 
 use super::cache::PREFIX;
 use super::{Environments, Prefix, platform};
+use crate::pool::Lease;
 use crate::protocol::{InputTree, TreeSource, UnpackError};
 
 /// Maximum time for all layers of an image. It allows 20 GiB at 6 MB/s.
@@ -49,16 +50,21 @@ impl Environments {
         // The same bytes as a lock file must not name the same entry.
         let key = Hash::derive("mesh30k image v1", &[listing.as_bytes()]);
         let this = self.clone();
-        let build = move |dir: PathBuf| async move {
+        let build = move |dir: PathBuf, lease: Lease| async move {
             // `trees` keeps the layers in the blob store, so it must live until the end.
             let read = tokio::task::spawn_blocking(move || (trees(&listing), trees));
             let (layers, _trees) = read.await.map_err(io::Error::other)?;
-            this.unpack_layers(&layers?, &dir.join(PREFIX)).await
+            this.unpack_layers(&layers?, &dir.join(PREFIX), lease).await
         };
         self.cache.get_or_build(key, build).await
     }
 
-    async fn unpack_layers(&self, layers: &InputTree, root: &Path) -> Result<(), Failure> {
+    async fn unpack_layers(
+        &self,
+        layers: &InputTree,
+        root: &Path,
+        lease: Lease,
+    ) -> Result<(), Failure> {
         let blobs: Vec<_> = layers.listing.files().map(|(_, blob)| blob).collect();
         if blobs.is_empty() {
             return Err(Failure::invalid("the image has no layers"));
@@ -77,7 +83,7 @@ impl Environments {
             let timeout = deadline.saturating_duration_since(Instant::now());
             match self
                 .runner
-                .unpack_layer(root, path, left_bytes, timeout)
+                .unpack_layer(root, path, left_bytes, timeout, lease.clone())
                 .await
                 .map_err(in_layer)?
             {

@@ -41,7 +41,7 @@ use mesh30k_types::blob::BlobRef;
 use mesh30k_types::failure::Failure;
 use mesh30k_types::native::{ENVIRONMENT_BYTES_MAX, Environment, EnvironmentKind};
 use tokio::io::AsyncReadExt as _;
-use tokio::sync::{Semaphore, oneshot};
+use tokio::sync::{Semaphore, oneshot, watch};
 
 use self::cache::Cache;
 pub use self::cache::{CacheLease, Caches, Prefix};
@@ -152,12 +152,18 @@ impl Environments {
             &self.owner.configuration(),
         )?;
         let this = self.clone();
-        let build = move |dir| async move {
+        let build = move |dir, lease| async move {
             // Until the build ends, each package exists as an archive, unpacked, and installed.
             let bytes_max = this.cache.quota_bytes().saturating_mul(3);
-            let session =
-                Session::start(this.runner, this.owner, dir, bytes_max, build::STEP_TIMEOUT)
-                    .await?;
+            let session = Session::start(
+                this.runner,
+                this.owner,
+                dir,
+                lease,
+                bytes_max,
+                build::STEP_TIMEOUT,
+            )
+            .await?;
             build::install(&session, &lock).await
         };
         self.cache.get_or_build(key, build).await
@@ -202,16 +208,19 @@ impl Environments {
         let (mut client, _waiting) = oneshot::channel::<()>();
         let resolution = tokio::spawn(async move {
             let dir = this.cache.temporary_path();
+            let (leases, lease) = watch::channel(());
             let session = Session::start(
                 this.runner,
                 this.owner,
                 dir.clone(),
+                lease,
                 INDEX_BYTES_MAX,
                 resolve::STEP_TIMEOUT,
             );
             let resolving =
                 Box::pin(async { resolve::lock(&session.await?, manifest, python).await });
             let lock = cache::unless(client.closed(), resolving).await;
+            leases.closed().await;
             cache::remove(dir).await?;
             drop(permit);
             lock.ok_or_else(|| Failure::unavailable("the client has left"))?

@@ -104,6 +104,7 @@ impl OfflineUv {
             bytes_max: WRITTEN_BYTES_MAX,
             needs_network: false,
             servers: Vec::new(),
+            lease: None,
         };
         let output = Box::pin(self.runner.run_tool(tool)).await?;
         Ok(match output.exit {

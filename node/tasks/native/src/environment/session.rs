@@ -12,6 +12,7 @@ use mesh30k_types::output::Exit;
 use super::cache;
 use super::lock::PythonVersion;
 use super::owner::{Configuration, Manager, Owner, without_credentials};
+use crate::pool::Lease;
 use crate::runner::{Runner, Tool, ToolOutput};
 
 /// The channel of a file that names none, and of a Python that the host lacks.
@@ -30,6 +31,7 @@ pub(super) struct Session {
     pub(super) owner: Arc<Owner>,
     /// The tools' working directory, and the only one that they can write.
     pub(super) dir: PathBuf,
+    lease: Lease,
     bytes_max: u64,
     step_timeout: Duration,
 }
@@ -39,6 +41,7 @@ impl Session {
         runner: Runner,
         owner: Arc<Owner>,
         dir: PathBuf,
+        lease: Lease,
         bytes_max: u64,
         step_timeout: Duration,
     ) -> io::Result<Self> {
@@ -47,6 +50,7 @@ impl Session {
             runner,
             owner,
             dir,
+            lease,
             bytes_max,
             step_timeout,
         })
@@ -156,6 +160,7 @@ impl Session {
             bytes_max: self.bytes_max,
             needs_network: false,
             servers: Vec::new(),
+            lease: Some(self.lease.clone()),
         }
     }
 }

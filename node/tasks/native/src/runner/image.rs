@@ -11,6 +11,7 @@ use tokio::process::Command;
 
 use super::Runner;
 use crate::gpu::{self, GpuSet, GpuVendor};
+use crate::pool::Lease;
 use crate::protocol::{HostPath, ImageUse, Launch, UnpackError};
 use crate::view::{self, STANDARD_PATH};
 
@@ -39,6 +40,7 @@ impl Runner {
         layer: &Path,
         bytes_max: u64,
         timeout: Duration,
+        lease: Lease,
     ) -> Result<Result<u64, UnpackError>, Failure> {
         let mut launch = self.launch(self.machine().await?, false)?;
         let layer = HostPath(std::path::absolute(layer)?);
@@ -49,7 +51,7 @@ impl Runner {
         });
         launch.limits.time_ms = u64::try_from(timeout.as_millis()).ok();
         launch.limits.memory_bytes = Some(UNPACKER_MEMORY_BYTES);
-        let output = Box::pin(self.capture(launch)).await?;
+        let output = Box::pin(self.capture(launch, Some(lease))).await?;
         match output.exit {
             Exit::Code(0) => Ok(borsh::from_slice(&output.stdout)?),
             // The usual texts recommend options of a job, which do not apply to the unpacker.
