@@ -20,9 +20,18 @@ use crate::pool::Lease;
 use crate::protocol::{InputTree, TreeSource, UnpackError};
 
 /// Maximum time for all layers of an image. It allows 20 GiB at 6 MB/s.
-const UNPACK_TIMEOUT: Duration = Duration::from_secs(3_600);
+pub(super) const UNPACK_TIMEOUT: Duration = Duration::from_secs(3_600);
 
 impl Environments {
+    /// Replaces the hour that all layers of an image may take to unpack.
+    #[must_use]
+    pub fn with_unpack_timeout(self, unpack_timeout: Duration) -> Self {
+        Self {
+            unpack_timeout,
+            ..self
+        }
+    }
+
     pub(super) async fn check_image(&self, image: &Environment) -> Result<(), Failure> {
         self.runner.check_namespaces("--image").await?;
         let platform = platform();
@@ -69,7 +78,7 @@ impl Environments {
         if blobs.is_empty() {
             return Err(Failure::invalid("the image has no layers"));
         }
-        let deadline = Instant::now() + UNPACK_TIMEOUT;
+        let deadline = Instant::now() + self.unpack_timeout;
         // Files that a later layer deletes count too, so the quota also bounds the work.
         let mut left_bytes = self.cache.quota_bytes();
         for (number, blob) in (1..).zip(&blobs) {

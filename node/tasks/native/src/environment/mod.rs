@@ -36,6 +36,7 @@ use std::env::consts::{ARCH, OS};
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::time::Duration;
 
 use mesh30k_types::blob::BlobRef;
 use mesh30k_types::failure::Failure;
@@ -64,6 +65,7 @@ pub struct Environments {
     owner: Arc<Owner>,
     cache: Arc<Cache>,
     resolutions: Arc<Semaphore>,
+    unpack_timeout: Duration,
 }
 
 /// A lock file, and the platform for which it was resolved.
@@ -81,6 +83,7 @@ impl Environments {
             owner: Arc::new(Owner::of_process()),
             cache: Arc::new(Cache::open(&dir, quota_bytes)?),
             resolutions: Arc::new(Semaphore::new(RESOLUTIONS_MAX)),
+            unpack_timeout: image::UNPACK_TIMEOUT,
         })
     }
 

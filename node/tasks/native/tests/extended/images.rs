@@ -7,9 +7,10 @@ use std::env::consts::ARCH;
 use std::fs;
 use std::io::Write as _;
 use std::os::unix::fs::{MetadataExt as _, chown};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::sync::Arc;
+use std::time::Duration;
 
 use flate2::Compression;
 use flate2::write::GzEncoder;
@@ -21,7 +22,7 @@ use mesh30k_types::native::{Environment, EnvironmentKind};
 use mesh30k_types::output::Exit;
 use tar::{Builder, EntryType, Header};
 
-use crate::host::{Host, test_as_each_user};
+use crate::host::{Host, eventually, test_as_each_user};
 
 const QUOTA_BYTES: u64 = 32 << 20;
 
@@ -124,14 +125,25 @@ impl Images {
     }
 
     async fn unpack(&self, layers: &[Vec<u8>]) -> Result<Image, Failure> {
+        let store = |layer: &Vec<u8>| {
+            let hash = BlobRef::of(layer).hash;
+            self.host.write(&format!("opt/node/{hash}"), layer)
+        };
+        self.unpack_files(layers, layers.iter().map(store).collect())
+            .await
+    }
+
+    /// Reads the content of the `layers` from `files`.
+    async fn unpack_files(
+        &self,
+        layers: &[Vec<u8>],
+        files: Vec<PathBuf>,
+    ) -> Result<Image, Failure> {
         let entry = |(index, layer): (usize, &Vec<u8>)| {
             (format!("{index:03}"), TreeEntry::File(BlobRef::of(layer)))
         };
         let listing = Tree::new(layers.iter().enumerate().map(entry).collect()).unwrap();
-        let store = |layer: &Vec<u8>| {
-            let hash = BlobRef::of(layer).hash;
-            (hash, self.host.write(&format!("opt/node/{hash}"), layer))
-        };
+        let hashes = layers.iter().map(|layer| BlobRef::of(layer).hash);
         let platform = if ARCH == "x86_64" {
             "linux-64"
         } else {
@@ -145,7 +157,7 @@ impl Images {
         };
         let tree = InputTree {
             listing,
-            files: layers.iter().map(store).collect(),
+            files: hashes.zip(files).collect(),
         };
         let root = self
             .environments
@@ -384,6 +396,41 @@ async fn hostile_layers_fail_and_leave_nothing(user: Option<u32>) {
         ),
         (b"secret".to_vec(), 1)
     );
+}
+
+#[tokio::test]
+async fn endless_unpacking_ends_with_its_last_waiter_or_at_its_time_limit() {
+    let mut images = Images::new(Confinement::Bubblewrap, None);
+    let pipe = images.host.path("opt/node/pipe");
+    assert!(
+        Command::new("mkfifo")
+            .arg(&pipe)
+            .status()
+            .unwrap()
+            .success()
+    );
+    let _silent_writer = fs::File::options()
+        .read(true)
+        .write(true)
+        .open(&pipe)
+        .unwrap();
+    let layers = [Vec::new()];
+    let cache = images.host.path("opt/node/images");
+    let is_cache_empty = || fs::read_dir(&cache).unwrap().next().is_none();
+
+    tokio::select! {
+        outcome = images.unpack_files(&layers, vec![pipe.clone()]) => panic!("{outcome:?}"),
+        () = eventually("the build starts", || !is_cache_empty()) => {}
+    }
+    eventually("the build is deleted", is_cache_empty).await;
+    assert!(images.host.is_clean(), "the helper has outlived its build");
+
+    images.environments = images
+        .environments
+        .with_unpack_timeout(Duration::from_millis(100));
+    let failure = images.unpack_files(&layers, vec![pipe]).await.unwrap_err();
+    assert!(failure.detail.contains("unpacking timed out"), "{failure}");
+    assert!(is_cache_empty());
 }
 
 #[tokio::test]
