@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::io;
 use std::net::{Ipv4Addr, SocketAddr, TcpListener, TcpStream};
 use std::os::fd::OwnedFd;
+use std::os::unix::net::UnixListener;
 use std::os::unix::process::CommandExt as _;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
@@ -219,14 +220,20 @@ impl Llama {
 
     /// Returns a command for an `rpc-server` that may allocate `limit_bytes`. It runs what the
     /// borrower sends, so it gets no model, no GPU, and none of the owner's arguments and
-    /// variables.
+    /// variables. Its only socket is `listener`.
     pub(super) fn rpc_command(
         &self,
         data_dir: &Path,
         limit_bytes: u64,
-        sockets: SocketSource,
+        listener: UnixListener,
     ) -> Result<Command, Failure> {
         let mut command = Command::new(self.rpc_server()?);
+        let mut listener = Some(OwnedFd::from(listener));
+        let sockets: SocketSource = Box::new(move |call| {
+            listener
+                .take_if(|_| call == SocketCall::Bind)
+                .ok_or_else(|| io::ErrorKind::PermissionDenied.into())
+        });
         let grants = Grants {
             memory_bytes_max: Some(limit_bytes),
             sockets: Some(sockets),
@@ -391,7 +398,32 @@ mod tests {
         use std::fs;
         use std::os::unix::fs::PermissionsExt as _;
 
+        use mesh30k_ledger::types::{AgentId, NodeId};
+
         use super::*;
+        use crate::calls::tunnel::{Channel, SOCKETS_DIR};
+
+        /// A server that was taken over. It prints what it has reached.
+        const ATTACKER: &str = r#"#!/usr/bin/env python3
+import os
+from socket import *
+attacks = {
+    "key": lambda: open(os.environ["KEY"]),
+    "node": lambda: socket(AF_UNIX).connect(os.environ["NODE"]),
+    "tcp": lambda: socket().connect(("127.0.0.1", int(os.environ["PORT"]))),
+    "udp": lambda: socket(type=SOCK_DGRAM),
+    "lender": lambda: socket().connect(("127.0.0.1", 1)),
+    "other lender": lambda: socket().connect(("127.0.0.1", 2)),
+    "listener": lambda: socket().bind(("0.0.0.0", 0)),
+    "other listener": lambda: socket().bind(("0.0.0.0", 0)),
+}
+for name, attack in attacks.items():
+    try:
+        attack()
+        print(name)
+    except PermissionError:
+        pass
+"#;
 
         #[test]
         #[ignore = "needs Landlock: make test-all"]
@@ -399,9 +431,20 @@ mod tests {
             let [installation, data_dir] = [(); 2].map(|()| tempfile::tempdir().unwrap());
             let key = data_dir.path().join("key");
             fs::write(&key, "secret").unwrap();
+            let sockets = Sockets::of(data_dir.path());
+            let node_socket = data_dir.path().join(SOCKETS_DIR).join("node.sock");
+            let _node = sockets.listen(&node_socket).unwrap();
+            let service = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).unwrap();
+            let reached_by = |mut command: Command| {
+                let port = service.local_addr().unwrap().port().to_string();
+                command.env("KEY", &key).env("NODE", &node_socket);
+                let output = command.env("PORT", port).output().unwrap();
+                assert!(output.status.success(), "{output:?}");
+                String::from_utf8(output.stdout).unwrap()
+            };
 
             let script = installation.path().join(RPC_PROGRAM);
-            fs::write(&script, "#!/bin/sh\ntrue <$KEY || echo refused").unwrap();
+            fs::write(&script, ATTACKER).unwrap();
             fs::set_permissions(&script, fs::Permissions::from_mode(0o755)).unwrap();
             let mut llama = Llama {
                 program: installation.path().join(PROGRAM),
@@ -413,12 +456,27 @@ mod tests {
             llama.rpc_server().unwrap_err();
 
             llama.is_unconfined = false;
-            let (_, sockets) = server_sockets(None).unwrap();
-            let mut command = llama
-                .rpc_command(data_dir.path(), 1 << 30, sockets)
-                .unwrap();
-            let output = command.env("KEY", &key).output().unwrap();
-            assert_eq!(output.stdout, b"refused\n", "{output:?}");
+            let route = Route {
+                node: NodeId(2),
+                agent: AgentId(7),
+                channel: Channel::Rpc,
+            };
+            let listener = sockets.listen(&sockets.rpc_server(route)).unwrap();
+            let lender = llama.rpc_command(data_dir.path(), 1 << 30, listener);
+            assert_eq!(reached_by(lender.unwrap()), "listener\n");
+
+            // The borrower's server also reaches the lenders of its model.
+            let remote = RemoteLayers {
+                sockets,
+                parts: vec![(route, 1)],
+            };
+            let grants = Grants {
+                sockets: Some(server_sockets(Some(remote)).unwrap().1),
+                ..Grants::default()
+            };
+            let mut borrower = Command::new(&script);
+            confine(&mut borrower, &llama, data_dir.path(), grants).unwrap();
+            assert_eq!(reached_by(borrower), "lender\nlistener\n");
         }
     }
 }

@@ -48,6 +48,7 @@ if given.attack:
         "keys": lambda: open(pathlib.Path(given.model).parents[2] / "keys/validator.key"),
         "home": lambda: open(pathlib.Path.home() / "tiny.gguf"),
         "api": lambda: socket.socket().connect(("127.0.0.1", int(given.attack))),
+        "udp": lambda: socket.socket(type=socket.SOCK_DGRAM).sendto(b"", ("127.0.0.1", 9)),
         "port": open_port,
         "sctp": open_sctp,
     }

@@ -24,7 +24,7 @@ fn confined_model_server_cannot_read_the_keys() {
     };
     assert_eq!(
         reached("serve tiny --unconfined", ""),
-        "keys\nhome\napi\nport\nsctp\n"
+        "keys\nhome\napi\nudp\nport\nsctp\n"
     );
     assert_eq!(reached("serve tiny", " --linger"), "");
     // The node gets no chance to stop the daemon of its server.

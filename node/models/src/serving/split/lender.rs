@@ -2,14 +2,11 @@
 //! confined `rpc-server`.
 
 use std::fs;
-use std::io::ErrorKind;
-use std::os::fd::OwnedFd;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
 use mesh30k_ledger::types::TimeMs;
-use mesh30k_native::{SocketCall, SocketSource};
 use mesh30k_platform::process::PrivateUsage;
 use mesh30k_runtime::clock::monotonic;
 use mesh30k_runtime::supervise::{spawn, spawn_restarted};
@@ -218,18 +215,13 @@ impl RpcServer {
     ) -> Result<Self, Failure> {
         let sockets = Sockets::of(&shared.data_dir);
         let socket = sockets.rpc_server(route);
-        let mut listener = Some(OwnedFd::from(sockets.listen(&socket)?));
-        let source: SocketSource = Box::new(move |call| {
-            listener
-                .take_if(|_| call == SocketCall::Bind)
-                .ok_or_else(|| ErrorKind::PermissionDenied.into())
-        });
+        let listener = sockets.listen(&socket)?;
         let limit_bytes = memory_bytes
             .saturating_add(memory_bytes / 4)
             .saturating_add(EXTRA_BYTES);
         let command = spec
             .llama
-            .rpc_command(&shared.data_dir, limit_bytes, source)?;
+            .rpc_command(&shared.data_dir, limit_bytes, listener)?;
         let process = Process::spawn(command, model.log.clone())
             .map_err(|error| Failure::failed(format!("cannot start rpc-server: {error}")))?;
         Ok(Self {
