@@ -162,8 +162,15 @@ def job_of_20_gib_waits_for_the_large_card():
     same(host.run("task", "wait", task).strip(), large.name)
 
 
+def lowered_oom_score_is_restored():
+    script = "score=/proc/$$/task/$$/oom_score_adj; echo 999 >$score; until grep -x 1000 $score; do sleep 0.05; done"
+    same(host.run("run", "--gpus", 1, "--", "sh", "-ec", script).strip(), "1000")
+
+
 if "IN_NAMESPACE" not in os.environ:
-    os.execvpe("unshare", ["unshare", "--mount", sys.executable, "-B", *sys.argv], os.environ | {"IN_NAMESPACE": "1"})
+    # With CAP_SYS_RESOURCE, the node would make a job's OOM score its minimum. An ordinary user's node cannot.
+    command = ["unshare", "--mount", "setpriv", "--bounding-set=-sys_resource", sys.executable, "-B", *sys.argv]
+    os.execvpe("unshare", command, os.environ | {"IN_NAMESPACE": "1"})
 with tempfile.TemporaryDirectory() as devices:
     subprocess.run(["sh", "-ec", MOUNTS, devices], check=True)
 # The large card comes first, so that a node that takes the first card with room fails.
@@ -194,4 +201,5 @@ with Lab() as lab:
         job_waits_while_another_program_fills_a_card,
         three_jobs_of_6_gib_share_the_large_card,
         job_of_20_gib_waits_for_the_large_card,
+        lowered_oom_score_is_restored,
     )
