@@ -52,7 +52,7 @@ const USE_REPORT_INTERVAL: Duration = Duration::from_millis(500);
 ///
 /// A run keeps its lease until it ends. If it is dropped, its helper keeps the lease until it has
 /// killed the program and exited.
-pub(crate) type Lease = watch::Receiver<()>;
+pub(crate) type WriteLease = watch::Receiver<()>;
 
 pub(crate) struct HelperPool {
     command: Vec<OsString>,
@@ -72,7 +72,7 @@ pub(crate) struct Controls {
     pub(crate) usage: watch::Sender<Option<RunUsage>>,
     pub(crate) file_queries: FileQueries,
     pub(crate) portal: Portal,
-    pub(crate) lease: Option<Lease>,
+    pub(crate) lease: Option<WriteLease>,
 }
 
 impl Default for Controls {
@@ -111,7 +111,7 @@ struct Helper {
     replies: BufReader<ChildStdout>,
     reaper: JoinHandle<()>,
     /// The lease of the running part. The reaper shares it.
-    lease: Arc<Mutex<Option<Lease>>>,
+    lease: Arc<Mutex<Option<WriteLease>>>,
     /// A helper that has run a foreign job keeps its low priority.
     is_foreign: bool,
     was_used: bool,

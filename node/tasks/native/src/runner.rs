@@ -35,7 +35,7 @@ use crate::gpu::GpuSet;
 use crate::live_files::FileQueries;
 use crate::logs::Logs;
 use crate::part_dir::PartDir;
-use crate::pool::{Controls, HelperPool, Lease};
+use crate::pool::{Controls, HelperPool, WriteLease};
 use crate::portal::Portal;
 use crate::protocol::{
     self, Access, Archive, CheckpointPlan, Features, HostLink, HostPath, Launch, Limits,
@@ -154,7 +154,7 @@ pub(crate) struct Tool {
     /// The servers that it may reach even if they are on this machine.
     pub(crate) servers: Vec<Server>,
     /// The lease of the writable directories.
-    pub(crate) lease: Option<Lease>,
+    pub(crate) lease: Option<WriteLease>,
 }
 
 pub(crate) struct ToolOutput {
@@ -598,7 +598,11 @@ impl Runner {
         })
     }
 
-    async fn capture(&self, launch: Launch, lease: Option<Lease>) -> Result<ToolOutput, Failure> {
+    async fn capture(
+        &self,
+        launch: Launch,
+        lease: Option<WriteLease>,
+    ) -> Result<ToolOutput, Failure> {
         let file = TempArchive(launch.output.to_path_buf());
         let controls = Controls {
             lease,

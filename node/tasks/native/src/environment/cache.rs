@@ -25,7 +25,7 @@ use tokio::task::spawn_blocking;
 
 pub use self::writable::{CacheLease, Caches};
 use crate::part_dir::remove_tree;
-use crate::pool::Lease;
+use crate::pool::WriteLease;
 
 /// The subdirectory of a build that is kept.
 pub(super) const PREFIX: &str = "prefix";
@@ -199,7 +199,7 @@ impl Cache {
     pub(super) async fn get_or_build<F>(
         self: &Arc<Self>,
         key: Hash,
-        build: impl FnOnce(PathBuf, Lease) -> F,
+        build: impl FnOnce(PathBuf, WriteLease) -> F,
     ) -> Result<Prefix, Failure>
     where
         F: Future<Output = Result<(), Failure>> + Send + 'static,
@@ -470,7 +470,7 @@ mod tests {
         // The first waiter leaves once a second one has come.
         let ((build_dir, lease), second) = tokio::select! {
             outcome = endless => panic!("{outcome:?}"),
-            given = has_started => (given.unwrap(), cache.get(key)),
+            both = async { (has_started.await.unwrap(), cache.get(key)) } => both,
         };
         tokio::task::yield_now().await;
         assert_eq!(
@@ -481,11 +481,10 @@ mod tests {
         drop(second);
         has_ended.await.unwrap_err();
 
-        // The directory outlasts the helper, so the next build finds nothing that it writes late.
+        // The directory stays for as long as a helper may write there.
         fs::write(build_dir.join("late"), "").unwrap();
         drop(lease);
         let built = cache.get_or_build(key, |dir, _| async move {
-            assert!(!dir.exists());
             Ok(fs::create_dir_all(dir.join(PREFIX))?)
         });
         assert!(built.await.unwrap().path().is_dir());

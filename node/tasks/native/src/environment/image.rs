@@ -16,7 +16,7 @@ use tokio::time::Instant;
 
 use super::cache::PREFIX;
 use super::{Environments, Prefix, platform};
-use crate::pool::Lease;
+use crate::pool::WriteLease;
 use crate::protocol::{InputTree, TreeSource, UnpackError};
 
 /// Maximum time for all layers of an image. It allows 20 GiB at 6 MB/s.
@@ -59,7 +59,7 @@ impl Environments {
         // The same bytes as a lock file must not name the same entry.
         let key = Hash::derive("mesh30k image v1", &[listing.as_bytes()]);
         let this = self.clone();
-        let build = move |dir: PathBuf, lease: Lease| async move {
+        let build = move |dir: PathBuf, lease: WriteLease| async move {
             // `trees` keeps the layers in the blob store, so it must live until the end.
             let read = tokio::task::spawn_blocking(move || (trees(&listing), trees));
             let (layers, _trees) = read.await.map_err(io::Error::other)?;
@@ -72,7 +72,7 @@ impl Environments {
         &self,
         layers: &InputTree,
         root: &Path,
-        lease: Lease,
+        lease: WriteLease,
     ) -> Result<(), Failure> {
         let blobs: Vec<_> = layers.listing.files().map(|(_, blob)| blob).collect();
         if blobs.is_empty() {

@@ -12,7 +12,7 @@ use mesh30k_types::output::Exit;
 use super::cache;
 use super::lock::PythonVersion;
 use super::owner::{Configuration, Manager, Owner, without_credentials};
-use crate::pool::Lease;
+use crate::pool::WriteLease;
 use crate::runner::{Runner, Tool, ToolOutput};
 
 /// The channel of a file that names none, and of a Python that the host lacks.
@@ -31,7 +31,7 @@ pub(super) struct Session {
     pub(super) owner: Arc<Owner>,
     /// The tools' working directory, and the only one that they can write.
     pub(super) dir: PathBuf,
-    lease: Lease,
+    lease: WriteLease,
     bytes_max: u64,
     step_timeout: Duration,
 }
@@ -41,7 +41,7 @@ impl Session {
         runner: Runner,
         owner: Arc<Owner>,
         dir: PathBuf,
-        lease: Lease,
+        lease: WriteLease,
         bytes_max: u64,
         step_timeout: Duration,
     ) -> io::Result<Self> {

@@ -11,7 +11,7 @@ use tokio::process::Command;
 
 use super::Runner;
 use crate::gpu::{self, GpuSet, GpuVendor};
-use crate::pool::Lease;
+use crate::pool::WriteLease;
 use crate::protocol::{HostPath, ImageUse, Launch, UnpackError};
 use crate::view::{self, STANDARD_PATH};
 
@@ -40,7 +40,7 @@ impl Runner {
         layer: &Path,
         bytes_max: u64,
         timeout: Duration,
-        lease: Lease,
+        lease: WriteLease,
     ) -> Result<Result<u64, UnpackError>, Failure> {
         let mut launch = self.launch(self.machine().await?, false)?;
         let layer = HostPath(std::path::absolute(layer)?);
