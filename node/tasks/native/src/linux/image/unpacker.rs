@@ -65,6 +65,8 @@ pub(in crate::linux) fn start_unpacker(
 
 fn confine(kept_descriptors: &[i32]) -> io::Result<()> {
     sys::close_descriptors(kept_descriptors)?;
+    // At the time limit, the supervisor signals every process group but the helper's.
+    process::setpgid(None, None)?;
     set_capabilities(
         None,
         CapabilitySets {
