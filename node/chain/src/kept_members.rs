@@ -8,15 +8,19 @@
 //! - If such members could certify a block by themselves, only kept members may supply blocks.
 //! - This node's next recovery removes it from the ledger.
 //!
+//! Until its removal, such a member can bring in other machines, or itself under a new name. It may
+//! create invitations, and it knows the token with which it joined. So the list also applies to new
+//! members, unless the ledger shows that their invitation was out of its reach.
+//!
 //! Only the owner ends a refusal. A newer ledger that still lists the member proves nothing,
 //! because the lost disk may have had the only copy of the removal.
 
 use std::collections::BTreeSet;
 use std::path::Path;
 
-use mesh30k_ledger::features::members::MemberRecord;
+use mesh30k_ledger::features::members::{InvitationRecord, MemberRecord};
 use mesh30k_ledger::keys::PublicKey;
-use mesh30k_ledger::types::TimeMs;
+use mesh30k_ledger::types::{NodeId, TimeMs};
 use mesh30k_runtime::private_file::{self, FileError};
 use serde::{Deserialize, Serialize};
 
@@ -27,8 +31,12 @@ const FILE: &str = "kept_members.json";
 pub struct KeptMembers {
     /// The time of the backup's last block.
     pub backed_up_at: TimeMs,
-    /// The list does not apply to members that join after this time.
-    pub applies_until: TimeMs,
+    /// A trusted invitation puts a member on the list if it joins after this time. It is the time of
+    /// the backup if the owner has kept the later members, and else that of the restore.
+    pub admits_after: TimeMs,
+    /// The list does not apply to members that join after this time. It is `None` while a refused
+    /// member may be able to bring in others.
+    pub applies_until: Option<TimeMs>,
     /// The account keys of the kept members, including this node's own.
     pub keys: BTreeSet<PublicKey>,
 }
@@ -47,7 +55,8 @@ impl KeptMembers {
 
     /// Returns whether the node treats `member` as removed.
     pub fn refuses(&self, member: &MemberRecord) -> bool {
-        member.joined <= self.applies_until && !self.keys.contains(&member.account_key)
+        self.applies_until.is_none_or(|end| member.joined <= end)
+            && !self.keys.contains(&member.account_key)
     }
 
     /// Returns whether `member` is refused although the restore could not name it. Only a recovery
@@ -55,11 +64,70 @@ impl KeptMembers {
     pub(crate) fn awaits_decision_on(&self, member: &MemberRecord) -> bool {
         self.refuses(member) && member.joined > self.backed_up_at
     }
+
+    /// Returns the list for a ledger whose last block has the time `now`. `members` must be in the
+    /// order of their admission, so that a new member's invitations count too.
+    pub(crate) fn updated(
+        &self,
+        members: &[MemberRecord],
+        invitations: &[InvitationRecord],
+        now: TimeMs,
+    ) -> Self {
+        let mut list = self.clone();
+        // A fork can undo a removal.
+        if list.refuses_permanent_member(members) {
+            list.applies_until = None;
+        }
+
+        for member in members {
+            if list.refuses(member)
+                && member.joined > list.admits_after
+                && list.trusts_invitation_of(member.node, members, invitations)
+            {
+                list.keys.insert(member.account_key);
+            }
+        }
+
+        // Until `admits_after`, the next block may bring another refused member.
+        if now > list.admits_after && !list.refuses_permanent_member(members) {
+            list.applies_until.get_or_insert(now);
+        }
+        list
+    }
+
+    /// Returns whether a refused member has invitations or tokens that its removal would revoke.
+    /// The removal of a temporary member revokes nothing.
+    fn refuses_permanent_member(&self, members: &[MemberRecord]) -> bool {
+        members
+            .iter()
+            .any(|member| self.refuses(member) && !member.is_temporary && !member.is_leaving)
+    }
+
+    /// Returns whether a kept member has invited `node`, with a token that only kept members had
+    /// used before. An operator can delete its invitation, so a missing one is not trusted.
+    fn trusts_invitation_of(
+        &self,
+        node: NodeId,
+        members: &[MemberRecord],
+        invitations: &[InvitationRecord],
+    ) -> bool {
+        let Some(invitation) = invitations.iter().find(|it| it.admitted.contains(&node)) else {
+            return false;
+        };
+
+        let earlier = invitation.admitted.iter().take_while(|it| **it != node);
+        earlier.chain([&invitation.issuer]).all(|holder| {
+            members
+                .iter()
+                .any(|member| member.node == *holder && !self.refuses(member))
+        })
+    }
 }
 
 #[cfg(test)]
 mod tests {
-    use mesh30k_ledger::types::{AccountId, NodeId};
+    use mesh30k_ledger::features::members::InvitedRole;
+    use mesh30k_ledger::types::AccountId;
 
     use super::*;
 
@@ -76,12 +144,37 @@ mod tests {
         }
     }
 
-    #[test]
-    fn list_applies_to_members_from_before_the_restore() {
-        let kept = KeptMembers {
+    fn invitation(issuer: u64, admitted: &[u64]) -> InvitationRecord {
+        InvitationRecord {
+            key: PublicKey([0; 32]),
+            issuer: NodeId(issuer),
+            expires: TimeMs(100),
+            uses_left: 0,
+            role: InvitedRole::Operator,
+            admitted: admitted.iter().copied().map(NodeId).collect(),
+        }
+    }
+
+    /// Returns the list of a restore at time 20 that keeps only member 1.
+    fn restored() -> KeptMembers {
+        KeptMembers {
             backed_up_at: TimeMs(10),
-            applies_until: TimeMs(20),
+            admits_after: TimeMs(20),
+            applies_until: None,
             keys: BTreeSet::from([PublicKey([1; 32])]),
+        }
+    }
+
+    fn refused(list: &KeptMembers, members: &[MemberRecord]) -> Vec<u64> {
+        let refused = members.iter().filter(|member| list.refuses(member));
+        refused.map(|member| member.node.0).collect()
+    }
+
+    #[test]
+    fn list_applies_to_members_from_before_its_end() {
+        let kept = KeptMembers {
+            applies_until: Some(TimeMs(20)),
+            ..restored()
         };
 
         for (member, is_refused, is_undecided) in [
@@ -94,5 +187,85 @@ mod tests {
             assert_eq!(kept.refuses(&member), is_refused, "{member:?}");
             assert_eq!(kept.awaits_decision_on(&member), is_undecided, "{member:?}");
         }
+    }
+
+    #[test]
+    fn refused_member_brings_in_nobody() {
+        let members = [member(1, 0), member(2, 5), member(3, 21), member(4, 22)];
+
+        for (invitations, expected) in [
+            // A chain of invitations from the kept member, and one from the refused member.
+            (vec![invitation(3, &[4]), invitation(1, &[3])], vec![2]),
+            (
+                vec![invitation(2, &[3]), invitation(3, &[4])],
+                vec![2, 3, 4],
+            ),
+            // A token that only kept members know, and one that the refused member knows.
+            (vec![invitation(1, &[3, 4])], vec![2]),
+            (
+                vec![invitation(1, &[2, 3]), invitation(1, &[4])],
+                vec![2, 3],
+            ),
+            // The invitation, its issuer or an earlier user has left the ledger.
+            (vec![invitation(1, &[4])], vec![2, 3]),
+            (
+                vec![invitation(9, &[3]), invitation(1, &[9, 4])],
+                vec![2, 3, 4],
+            ),
+        ] {
+            let list = restored().updated(&members, &invitations, TimeMs(30));
+            assert_eq!(refused(&list, &members), expected, "{invitations:?}");
+            assert_eq!(list.applies_until, None);
+        }
+    }
+
+    #[test]
+    fn invitation_keeps_a_member_from_before_the_restore_only_with_the_later_members() {
+        let members = [member(1, 0), member(2, 5), member(3, 15), member(4, 16)];
+        let invitations = [
+            invitation(1, &[2]),
+            invitation(1, &[3]),
+            invitation(2, &[4]),
+        ];
+
+        for (admits_after, expected) in [(20, vec![2, 3, 4]), (10, vec![2, 4])] {
+            let list = KeptMembers {
+                admits_after: TimeMs(admits_after),
+                ..restored()
+            };
+            let list = list.updated(&members, &invitations, TimeMs(30));
+            assert_eq!(refused(&list, &members), expected);
+        }
+    }
+
+    #[test]
+    fn list_ends_with_the_removal_of_the_last_refused_permanent_member() {
+        let owner = member(1, 0);
+        let catching_up = restored().updated(std::slice::from_ref(&owner), &[], TimeMs(15));
+        assert_eq!(catching_up.applies_until, None);
+
+        // Member 2 has left, but the machine that it invited could invite others.
+        let members = [owner.clone(), member(3, 21)];
+        let open = catching_up.updated(&members, &[], TimeMs(25));
+        assert_eq!(open.applies_until, None);
+
+        let leaving = MemberRecord {
+            is_leaving: true,
+            ..member(3, 21)
+        };
+        let temporary = MemberRecord {
+            is_temporary: true,
+            ..member(4, 22)
+        };
+        let mut members = vec![owner.clone(), leaving, temporary];
+        let ended = open.updated(&members, &[], TimeMs(30));
+        members.push(member(5, 31));
+        assert_eq!(ended.updated(&members, &[], TimeMs(40)), ended);
+        assert_eq!(refused(&ended, &members), [3, 4]);
+
+        // On another branch, member 3 was never removed.
+        let members = [owner, member(3, 21), member(5, 31)];
+        let forked = ended.updated(&members, &[invitation(3, &[5])], TimeMs(40));
+        assert_eq!(refused(&forked, &members), [3, 5]);
     }
 }

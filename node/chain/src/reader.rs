@@ -5,6 +5,7 @@ mod proofs;
 
 pub use proofs::StateProofError;
 
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
@@ -42,6 +43,8 @@ struct Inner {
     genesis: Genesis,
     store: LedgerStore,
     roster: SharedRoster,
+    /// The data directory, where `kept_members` is saved.
+    dir: PathBuf,
     kept_members: ArcSwapOption<KeptMembers>,
     supported_version: u64,
     context: ChainContext,
@@ -57,6 +60,7 @@ impl LedgerReader {
         genesis: Genesis,
         store: LedgerStore,
         roster: SharedRoster,
+        dir: PathBuf,
         kept_members: Option<KeptMembers>,
         supported_version: u64,
         tip: FinalBlockTip,
@@ -70,6 +74,7 @@ impl LedgerReader {
             genesis,
             store,
             roster,
+            dir,
             supported_version,
         }))
     }

@@ -8,13 +8,15 @@ use mesh30k_consensus::finality::HaltReport;
 use mesh30k_ledger::block::Block;
 use mesh30k_ledger::codec::encode;
 use mesh30k_ledger::features::topology::TopologyChanges;
+use mesh30k_ledger::keys::PublicKey;
 use mesh30k_ledger::operation::Effect;
 use mesh30k_ledger::outcome::{DueEvent, Outcome};
 use mesh30k_ledger::query;
-use mesh30k_ledger::state::ChangeSet;
+use mesh30k_ledger::state::{ChangeSet, StateError};
 use mesh30k_ledger::types::TxId;
 use mesh30k_p2p::Control;
 use mesh30k_runtime::lanes;
+use mesh30k_runtime::private_file::FileError;
 use mesh30k_runtime::roster::Roster;
 use mesh30k_runtime::telemetry::Metrics;
 use parking_lot::Mutex;
@@ -22,6 +24,7 @@ use tracing::{Level, debug, debug_span};
 
 use crate::evidence::EvidenceStore;
 use crate::halt::HaltState;
+use crate::kept_members::KeptMembers;
 use crate::reader::{FinalBlockTip, LedgerReader};
 use crate::role::ConsensusRole;
 use crate::transactions::Transactions;
@@ -41,7 +44,7 @@ struct Inner {
     evidence: EvidenceStore,
     control: Control,
     metrics: Metrics,
-    /// Orders the updates of the roster.
+    /// Orders the updates of the roster and of the kept members.
     roster_update: Mutex<()>,
 }
 
@@ -140,26 +143,63 @@ impl Replication {
         }
     }
 
+    /// Ends the refusal of the members with these account keys. Blocks.
+    pub(crate) fn readmit(&self, keys: Vec<PublicKey>) -> Result<(), FileError> {
+        let updating = self.0.roster_update.lock();
+        if let Some(kept) = self.0.reader.kept_members() {
+            let mut kept = Arc::unwrap_or_clone(kept);
+            kept.keys.extend(keys);
+            self.0.reader.set_kept_members(kept)?;
+        }
+        drop(updating);
+
+        self.refresh_roster();
+        Ok(())
+    }
+
     /// Publishes a roster, without the members that a restored node refuses.
     fn store_roster(&self, mut roster: Roster) {
-        let reader = &self.0.reader;
-        if reader.kept_members().is_some() {
-            let mut members = reader
-                .read(query::members)
+        if let Some(kept) = self.0.reader.kept_members() {
+            roster = self
+                .apply_kept_members(&kept, roster)
                 .unwrap_or_else(|error| crate::stop_process(&error));
-            members.retain(|member| !reader.refuses(member));
-
-            // The state may be some blocks ahead, and no longer list a refused member.
-            let nodes = roster.nodes.values().map(|node| node.record.id);
-            let omitted = nodes.filter(|node| members.iter().all(|kept| kept.node != *node));
-            let changes = TopologyChanges {
-                removed_nodes: omitted.collect(),
-                ..TopologyChanges::default()
-            };
-            roster = roster.with(&changes);
         }
 
-        reader.shared_roster().store(roster);
+        self.0.reader.shared_roster().store(roster);
+    }
+
+    /// Brings the list `kept` up to date with the ledger. Returns `roster` without the members that
+    /// it then refuses.
+    fn apply_kept_members(
+        &self,
+        kept: &KeptMembers,
+        mut roster: Roster,
+    ) -> Result<Roster, StateError> {
+        let reader = &self.0.reader;
+        let mut members = Vec::new();
+        let updated = reader.read(|state| -> Result<KeptMembers, StateError> {
+            members = query::members(state)?;
+            let invitations = query::invitations(state)?;
+            Ok(kept.updated(&members, &invitations, query::tip(state)?.time))
+        })?;
+        if updated != *kept {
+            debug!(?updated, "updating the list of kept members");
+            if let Err(error) = reader.set_kept_members(updated) {
+                tracing::error!(%error, "cannot update the list of kept members");
+            }
+            // An earlier roster may have omitted a member that is now kept.
+            roster = reader.read(Roster::read)?;
+        }
+        members.retain(|member| !reader.refuses(member));
+
+        // The state may be some blocks ahead, and no longer list a refused member.
+        let nodes = roster.nodes.values().map(|node| node.record.id);
+        let omitted = nodes.filter(|node| members.iter().all(|kept| kept.node != *node));
+        let changes = TopologyChanges {
+            removed_nodes: omitted.collect(),
+            ..TopologyChanges::default()
+        };
+        Ok(roster.with(&changes))
     }
 
     /// Gives the network all members of a private mesh. The roster must already be stored, because

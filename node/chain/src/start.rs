@@ -191,6 +191,7 @@ pub fn start(parts: LedgerParts<'_>) -> Result<LedgerService, LedgerStartError> 
         genesis,
         store,
         roster.clone(),
+        dir.clone(),
         KeptMembers::load(&dir)?,
         settings.supported_version(),
         tip,

@@ -169,10 +169,10 @@ impl ApiState {
         let names: Vec<&str> = refused.iter().map(|member| member.name.as_str()).collect();
         (!names.is_empty()).then(|| {
             format!(
-                "this node refuses {}, which you did not keep at the restore; run \
-                 `mesh30k node recover --readmit NAME` for each that is still a member. Remove the \
-                 others with `mesh30k mesh member remove NAME` on an operator, or with \
-                 `mesh30k node recover` if the ledger is paused",
+                "this node refuses {}, which you did not keep at the restore, or which such a \
+                 member may have invited; run `mesh30k node recover --readmit NAME` for each that \
+                 is still a member. Remove the others with `mesh30k mesh member remove NAME` on an \
+                 operator, or with `mesh30k node recover` if the ledger is paused",
                 names.join(", ")
             )
         })

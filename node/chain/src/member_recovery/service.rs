@@ -2,8 +2,7 @@
 //! recovery.
 
 use std::error::Error;
-use std::path::{Path, PathBuf};
-use std::sync::Arc;
+use std::path::PathBuf;
 use std::time::Duration;
 
 use futures::future::join_all;
@@ -108,7 +107,7 @@ pub(crate) async fn serve(
                     must_restart: ledger.trust().branch().is_ledger_abandoned(),
                 })
             }
-            Action::Readmit(names) => readmit(&ledger, &dir, &names).map(|()| Reply::Readmitted),
+            Action::Readmit(names) => readmit(&ledger, &names).map(|()| Reply::Readmitted),
             Action::Restart { is_forced } => {
                 restart(&ledger, &peers, &account_key, is_forced, &orders)
                     .await
@@ -176,7 +175,7 @@ async fn handle(
 }
 
 /// Ends the refusal of members that were not kept at a restore.
-fn readmit(ledger: &LedgerHandle, dir: &Path, names: &[MemberName]) -> Result<(), RecoverError> {
+fn readmit(ledger: &LedgerHandle, names: &[MemberName]) -> Result<(), RecoverError> {
     let refused = ledger.reader().refused_members()?;
     let mut keys = Vec::new();
     for name in names {
@@ -185,14 +184,7 @@ fn readmit(ledger: &LedgerHandle, dir: &Path, names: &[MemberName]) -> Result<()
         keys.push(member.account_key);
     }
 
-    if let Some(kept) = ledger.reader().kept_members() {
-        let mut kept = Arc::unwrap_or_clone(kept);
-        kept.keys.extend(keys);
-        tokio::task::block_in_place(|| kept.save(dir))?;
-        ledger.reader().set_kept_members(kept);
-        ledger.replication().refresh_roster();
-    }
-    Ok(())
+    Ok(ledger.replication().readmit(keys)?)
 }
 
 /// Starts a new round on a public network's sole authority, without waiting for absent nodes. That

@@ -11,6 +11,7 @@ use mesh30k_ledger::query;
 use mesh30k_ledger::state::StateError;
 use mesh30k_ledger::types::NodeId;
 use mesh30k_p2p::{Inbound, Inbox, PeerId};
+use mesh30k_runtime::private_file::FileError;
 
 use super::LedgerReader;
 use crate::kept_members::KeptMembers;
@@ -51,9 +52,11 @@ impl LedgerReader {
         self.0.kept_members.load_full()
     }
 
-    /// Replaces the list in memory. The caller saves it, and refreshes the roster.
-    pub(crate) fn set_kept_members(&self, kept: KeptMembers) {
+    /// Saves and replaces the list. Blocks. The caller refreshes the roster.
+    pub(crate) fn set_kept_members(&self, kept: KeptMembers) -> Result<(), FileError> {
+        kept.save(&self.0.dir)?;
         self.0.kept_members.store(Some(Arc::new(kept)));
+        Ok(())
     }
 
     /// Returns whether `peer` is an operator of this private mesh.

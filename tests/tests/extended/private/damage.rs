@@ -393,18 +393,23 @@ fn restored_node_refuses_and_removes_the_members_that_were_not_kept() {
     write(&ana, "scans/first", "");
     ok(&ana, "mesh30k node data add scans scans");
     ana.shell.run_ok("node backup --out ana.backup");
+    ben.wait_members("a connection to ana", |members| members[0].is_online);
+    let token = ben.invite("");
     ben.node = None;
-    let cleo = ana.add("cleo");
+    let mut cleo = Member::new("cleo");
+    cleo.start("join", &token);
+    cleo.wait_ready();
     ana.node = None;
     fs::remove_dir_all(ana.dir()).unwrap();
 
     let grants = ["operator:ben", "later-members", "native:ben", "data:scans"];
     exits(&ana, 2, "mesh30k node restore ../ana.backup", &grants);
-    ana.shell.run_ok("node restore ana.backup --keep none");
+    ana.shell
+        .run_ok("node restore ana.backup --keep later-members");
     let config = fs::read_to_string(ana.dir().join("node.toml")).unwrap();
     assert!(!config.contains("\"ben\""), "{config}");
 
-    // The node learns of cleo from the later blocks. The refusal outlasts a restart.
+    // The later blocks show that ben has invited cleo. The refusal outlasts a restart.
     ana.resume();
     ana.prints("status", "This node refuses ben, cleo");
     ana.node = None;
@@ -422,11 +427,18 @@ fn restored_node_refuses_and_removes_the_members_that_were_not_kept() {
     // With cleo as its witness, the node recovers by itself.
     ana.shell.run_ok("node recover --readmit cleo");
     wait_until_voting(&ana);
+    // The owner's invitation counts, whether or not ben has been removed yet.
+    let _dan = ana.add("dan");
+    ana.wait_members("dan is served", |members| {
+        members
+            .iter()
+            .any(|it| it.name.as_str() == "dan" && it.is_online)
+    });
     cleo.wait_members("the removal of ben", |members| {
         members
             .iter()
             .map(|it| it.name.as_str())
-            .eq(["ana", "cleo"])
+            .eq(["ana", "cleo", "dan"])
     });
     cleo.prints("run numbers --text x", "1 2 3");
 }

@@ -264,7 +264,8 @@ fn list_members(dir: &Path, config: &Config, grants: &mut Vec<Grant>) -> Result<
     let backed_up_at = query::tip(image.state())?.time;
     Ok(KeptMembers {
         backed_up_at,
-        applies_until: backed_up_at,
+        admits_after: backed_up_at,
+        applies_until: None,
         keys,
     })
 }
@@ -312,7 +313,7 @@ fn refuse_other_members(dir: &Path, all: KeptMembers, grants: &[Grant], now: Tim
             Subject::Member(_, key) | Subject::Operator(_, key) => {
                 kept.keys.remove(key);
             }
-            Subject::LaterMembers => kept.applies_until = kept.applies_until.max(now),
+            Subject::LaterMembers => kept.admits_after = kept.admits_after.max(now),
             _ => {}
         }
     }
@@ -391,5 +392,25 @@ mod tests {
             [None; 3]
         );
         assert!(select(&mut [], &[]).is_ok());
+    }
+
+    #[test]
+    fn later_members_are_refused_unless_they_are_kept() {
+        let dir = tempfile::tempdir().unwrap();
+        let all = KeptMembers {
+            backed_up_at: TimeMs(10),
+            admits_after: TimeMs(10),
+            applies_until: None,
+            keys: BTreeSet::new(),
+        };
+
+        for (is_kept, admits_after) in [(true, None), (false, Some(TimeMs(20)))] {
+            let mut later = Grant::new(Subject::LaterMembers, String::new());
+            later.is_kept = is_kept;
+            refuse_other_members(dir.path(), all.clone(), &[later], TimeMs(20)).unwrap();
+
+            let saved = KeptMembers::load(dir.path()).unwrap();
+            assert_eq!(saved.map(|list| list.admits_after), admits_after);
+        }
     }
 }
