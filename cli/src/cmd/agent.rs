@@ -35,7 +35,9 @@ use mesh30k_terminal::{grouped, millis};
 use mesh30k_types::agent_name::AgentName;
 use serde::Serialize;
 
-pub(super) use self::definition::{MODEL_SLOTS, TIMEOUT_S, TIMEOUT_S_MAX, default_price};
+pub(super) use self::definition::{
+    MODEL_SLOTS, TIMEOUT_S, TIMEOUT_S_MAX, default_price, restrict_to_owner, saved_allow_list,
+};
 pub(super) use self::log::print_log;
 pub(super) use self::runner::REGISTER_TIMEOUT;
 pub(super) use self::save::{local_data_dir, unless_interrupted};

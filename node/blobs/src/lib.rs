@@ -44,7 +44,7 @@ mod wire;
 pub use error::BlobError;
 pub use group_commit::sync_group;
 pub use handle::{BlobInfo, BlobParts, Blobs, STALL_TIMEOUT, Sale};
-pub use replication::PinSettings;
+pub use replication::{PinSettings, shared_stored_pins, unshare_stored_pin};
 pub use server::{DeliveryNode, MustRefuse};
 pub use store::{
     DistinctLeases, ForeignUsage, Lease, LeasedTree, Protection, Retention, TempFile, quota_bytes,

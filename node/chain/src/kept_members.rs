@@ -31,8 +31,8 @@ const FILE: &str = "kept_members.json";
 pub struct KeptMembers {
     /// The time of the backup's last block.
     pub backed_up_at: TimeMs,
-    /// A trusted invitation puts a member on the list if it joins after this time. It is the time of
-    /// the backup if the owner has kept the later members, and else that of the restore.
+    /// A trusted invitation puts a member on the list if it joins after this time. It is the time
+    /// of the backup if the owner has kept the later members, and else that of the restore.
     pub admits_after: TimeMs,
     /// The list does not apply to members that join after this time. It is `None` while a refused
     /// member may be able to bring in others.

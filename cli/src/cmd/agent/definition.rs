@@ -12,10 +12,12 @@ use mesh30k_ledger::types::Skill;
 use mesh30k_ledger::types::{NetworkKind, Uftns};
 use mesh30k_membership_core::agent_state::EnergySource;
 use mesh30k_models::upstream::{API_KEY_VARIABLE, Found};
+use mesh30k_runtime::private_file;
 use mesh30k_tasks_core::attached::{AllowList, Allowed, Description, InputSchema};
 use mesh30k_tasks_core::models::{ModelInfo, agent_name_of};
 use mesh30k_types::agent_name::AgentName;
 use serde::{Deserialize, Serialize};
+use toml::Spanned;
 
 use super::program::Program;
 use crate::exit::UsageError;
@@ -251,6 +253,14 @@ impl Definition {
         }
     }
 
+    fn allow_list(&self) -> AllowList {
+        match &self.allow {
+            Some(callers) => AllowList(callers.clone()),
+            None if self.mcp => AllowList::only_owner(),
+            None => AllowList::default(),
+        }
+    }
+
     pub(super) const fn timeout(&self) -> Duration {
         Duration::from_secs(self.timeout_s)
     }
@@ -399,19 +409,42 @@ impl Definition {
             lease_ms: LEASE_MS,
             timeout_ms: (!self.resident).then_some(self.timeout_s.saturating_mul(1_000)),
             energy: self.energy,
-            allow: AllowList(self.allow.clone().unwrap_or_else(|| {
-                vec![if self.mcp {
-                    Allowed::Owner
-                } else {
-                    Allowed::Anyone
-                }]
-            })),
+            allow: self.allow_list(),
             checks: super::checks::parse(&self.block, &self.flag)?,
             spend_uftns: spend.unwrap_or_default(),
             model,
             fingerprint: None,
         })
     }
+}
+
+/// Returns who may call the agent that is saved in `file`.
+pub(in crate::cmd) fn saved_allow_list(file: &Path) -> Result<AllowList> {
+    Ok(Definition::read(file)?.allow_list())
+}
+
+/// Lets only the owner call the agent that is saved in `file`. Keeps its comments and layout.
+pub(in crate::cmd) fn restrict_to_owner(file: &Path) -> Result<()> {
+    const OWNER: &str = r#"["owner"]"#;
+
+    #[derive(Deserialize)]
+    struct Located {
+        allow: Option<Spanned<Vec<Allowed>>>,
+    }
+
+    let mut text = read_text(file, DEFINITION_BYTES_MAX)?;
+    let located: Located = toml::from_str(&text)?;
+    match located.allow {
+        Some(callers) => text.replace_range(callers.span(), OWNER),
+        // At the end of the file, the key could fall into a table.
+        None => {
+            let lines = text.split_inclusive('\n');
+            let comments = lines.take_while(|line| line.starts_with('#'));
+            let start: usize = comments.map(str::len).sum();
+            text.insert_str(start, &format!("allow = {OWNER}\n"));
+        }
+    }
+    Ok(private_file::replace(file, text.as_bytes())?)
 }
 
 /// Returns an agent's price if its owner sets none.
@@ -488,6 +521,30 @@ mod tests {
             .declaration("a".parse().unwrap(), NetworkKind::Private, None)
             .unwrap();
         assert_eq!(declared.allow.0, [Allowed::Owner]);
+    }
+
+    #[test]
+    fn restriction_changes_only_the_allow_list() {
+        let dir = tempfile::tempdir().unwrap();
+        let file = dir.path().join("poet.toml");
+
+        for (before, after) in [
+            (
+                "# mine\nperson = true\n[environment]\nallow = 'x'\n",
+                "# mine\nallow = [\"owner\"]\nperson = true\n[environment]\nallow = 'x'\n",
+            ),
+            (
+                "person = true\nallow = [\n  'owner',\n  'anyone',\n] # friends\n",
+                "person = true\nallow = [\"owner\"] # friends\n",
+            ),
+        ] {
+            std::fs::write(&file, before).unwrap();
+            assert!(saved_allow_list(&file).unwrap().allows_others());
+
+            restrict_to_owner(&file).unwrap();
+            assert_eq!(std::fs::read_to_string(&file).unwrap(), after);
+            assert!(!saved_allow_list(&file).unwrap().allows_others());
+        }
     }
 
     #[test]

@@ -15,7 +15,7 @@ mod repair;
 mod replica_set;
 
 pub(crate) use self::hosted::HostedReplicas;
-pub use self::pins::PinSettings;
 pub(crate) use self::pins::{Pin, Pins};
+pub use self::pins::{PinSettings, shared_stored_pins, unshare_stored_pin};
 pub(crate) use self::providers::{ASKED_MAX, Providers};
 pub(crate) use self::repair::Repair;

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
 use mesh30k_ledger::types::{AccountId, Hash, NodeId};
-use mesh30k_runtime::private_file;
+use mesh30k_runtime::private_file::{self, FileError};
 use mesh30k_types::blob::BlobRef;
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
@@ -48,6 +48,10 @@ pub struct PinSettings {
 }
 
 impl PinSettings {
+    fn is_shared(&self) -> bool {
+        self.is_public || !self.allowed_nodes.is_empty() || !self.allowed_accounts.is_empty()
+    }
+
     fn check(&self) -> Result<(), BlobError> {
         let limits = [
             ("copies", usize::from(self.copies), usize::from(COPIES_MAX)),
@@ -189,4 +193,28 @@ impl Pins {
         let _turn = self.saving.lock();
         Ok(private_file::save(&self.path, &self.all())?)
     }
+}
+
+/// Returns the hashes and names of the blobs that the owner shares, in the store `dir` of a node
+/// that is not running. The files of a listed model follow their listing, and are left out.
+pub fn shared_stored_pins(dir: &Path) -> Result<Vec<(Hash, String)>, FileError> {
+    let mut pins: Vec<Pin> = private_file::load(&dir.join(PINS_FILE))?;
+    pins.retain(|pin| pin.settings.is_shared() && pin.settings.until_unlisted.is_none());
+    Ok(pins
+        .into_iter()
+        .map(|pin| (pin.blob.hash, pin.settings.name))
+        .collect())
+}
+
+/// Makes a blob private, in the store `dir` of a node that is not running. Its buyers keep their
+/// access.
+pub fn unshare_stored_pin(dir: &Path, hash: Hash) -> Result<(), FileError> {
+    let path = dir.join(PINS_FILE);
+    let mut pins: Vec<Pin> = private_file::load(&path)?;
+    if let Some(pin) = pins.iter_mut().find(|pin| pin.blob.hash == hash) {
+        pin.settings.is_public = false;
+        pin.settings.allowed_nodes.clear();
+        pin.settings.allowed_accounts.clear();
+    }
+    private_file::save(&path, &pins)
 }

@@ -51,6 +51,6 @@ pub use pending::Pending;
 pub use replicator::{Repair, Replicator};
 pub use saved::SavedAgents;
 pub use service::{AttachError, AttachService};
-pub use stopped::{detach_stored_agents, unsaved_agents};
+pub use stopped::{detach_stored_agents, restrict_stored_agents, saved_agents, unsaved_agents};
 pub use subscriptions::Subscription;
 pub use supervision::Absence;

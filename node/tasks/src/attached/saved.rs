@@ -237,7 +237,7 @@ async fn on_disk<T: Send + 'static>(
 
 /// Lists the agents that have a definition in `folder`. Ignores other files, such as an editor's
 /// backups.
-fn names_in(folder: &Path) -> io::Result<Vec<AgentName>> {
+pub(super) fn names_in(folder: &Path) -> io::Result<Vec<AgentName>> {
     let entries = match fs::read_dir(folder) {
         Err(error) if error.kind() == ErrorKind::NotFound => return Ok(Vec::new()),
         entries => entries?.collect::<io::Result<Vec<_>>>()?,

@@ -268,7 +268,13 @@ fn only_member_survives_damaged_files_and_a_lost_disk() {
             .shell
             .run_ok(&format!("node token add {name} --jobs"))
     });
-    scene.member.shell.run_ok("agent attach notes --manual");
+    for command in [
+        "agent attach notes --manual",
+        "agent attach diary --save --no-trial -- seq 3",
+        "node blob put work/in.txt --public",
+    ] {
+        scene.member.shell.run_ok(command);
+    }
     Damage::Halved.apply(&dir.join("attached/tokens.json"));
     fs::write(
         home.join("work/ask.plan"),
@@ -326,8 +332,8 @@ fn only_member_survives_damaged_files_and_a_lost_disk() {
     scene.member.prints("plan list", "its journal was restored");
 }
 
-/// Keeps all but the token `leaked`, the agent `notes` and the plan `ask`. Returns what the command
-/// prints.
+/// Keeps all but the token `leaked`, the agents `notes` and `diary`, the blob and the plan `ask`.
+/// Returns what the command prints.
 fn restore_without_leaked_grants(ana: &Member) -> String {
     let restore = "node restore ana.backup --passphrase-file right --only-member";
     let undecided = ana.shell.run(&Vec::from_iter(restore.split(' ')));
@@ -341,17 +347,26 @@ fn restore_without_leaked_grants(ana: &Member) -> String {
         .windows(3)
         .filter(|it| it[1] == "(plan" && it[2].starts_with("nightly"))
         .map(|it| it[0]);
-    let keep = Vec::from_iter(nightly.chain(["token:editor", "token:kept"])).join(",");
+    let keep =
+        Vec::from_iter(nightly.chain(["token:editor", "token:kept", "agent:tally"])).join(",");
     let restored = unwrapped(&ana.shell.run_ok(&format!("{restore} --keep {keep}")));
     for outcome in [
         "Kept token:editor",
         "Kept plan:",
         "Revoked token:leaked",
         "Revoked agent:notes",
+        "Revoked agent:diary",
+        "Revoked blob:",
         "Revoked plan:",
     ] {
         assert!(restored.contains(outcome), "{restored}");
     }
+    // Until its process attaches again, an agent has its stored allow list.
+    let agents = fs::read_to_string(ana.dir().join("attached/agents.json")).unwrap();
+    assert_eq!(agents.matches("\"anyone\"").count(), 1, "{agents}");
+    let pins = fs::read_to_string(ana.dir().join("blobs/pins.json")).unwrap();
+    assert!(pins.contains("in.txt"), "{pins}");
+    assert!(!pins.contains("\"is_public\": true"), "{pins}");
     // The spare copy must not bring the token back.
     Damage::Deleted.apply(&ana.dir().join("attached/tokens.json"));
     restored
@@ -359,10 +374,15 @@ fn restore_without_leaked_grants(ana: &Member) -> String {
 
 fn assert_leaked_grants_are_revoked(ana: &Member, kept: &str, leaked: &str) {
     let api = format!("http://127.0.0.1:{}", ana.api_port);
-    for (token, is_valid) in [(kept, true), (leaked, false)] {
+    ana.prints("run diary --text owner", "1 2 3");
+    for (token, agent, is_allowed) in [
+        (kept, "tally", true),
+        (leaked, "tally", false),
+        (kept, "diary", false),
+    ] {
         let guest = Shell::new(ana.shell.home()).with("MESH30K_API_TOKEN", token.trim());
-        let answer = guest.run(&["--api", &api, "run", "tally", "--text", "guest"]);
-        assert_eq!(answer.code == Some(0), is_valid, "{answer:?}");
+        let answer = guest.run(&["--api", &api, "run", agent, "--text", "guest"]);
+        assert_eq!(answer.code == Some(0), is_allowed, "{answer:?}");
     }
     assert!(
         !fs::read_to_string(ana.dir().join("attached/agents.json"))
@@ -390,6 +410,7 @@ fn restored_node_refuses_and_removes_the_members_that_were_not_kept() {
     ana.shell
         .run_ok("agent attach numbers --save --no-trial -- seq 3");
     ana.shell.run_ok("node config set native.allow ben");
+    ana.shell.run_ok("node config set native.network true");
     write(&ana, "scans/first", "");
     ok(&ana, "mesh30k node data add scans scans");
     ana.shell.run_ok("node backup --out ana.backup");
@@ -402,12 +423,20 @@ fn restored_node_refuses_and_removes_the_members_that_were_not_kept() {
     ana.node = None;
     fs::remove_dir_all(ana.dir()).unwrap();
 
-    let grants = ["operator:ben", "later-members", "native:ben", "data:scans"];
+    let grants = [
+        "operator:ben",
+        "later-members",
+        "native:ben",
+        "setting:native.network",
+        "data:scans",
+        "agent:numbers",
+    ];
     exits(&ana, 2, "mesh30k node restore ../ana.backup", &grants);
     ana.shell
-        .run_ok("node restore ana.backup --keep later-members");
+        .run_ok("node restore ana.backup --keep later-members,agent:numbers");
     let config = fs::read_to_string(ana.dir().join("node.toml")).unwrap();
     assert!(!config.contains("\"ben\""), "{config}");
+    assert!(!config.contains("network = true"), "{config}");
 
     // The later blocks show that ben has invited cleo. The refusal outlasts a restart.
     ana.resume();

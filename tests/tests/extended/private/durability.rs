@@ -110,7 +110,8 @@ fn backup_has_the_checkpoints_that_a_restored_node_has_yet_to_adopt() {
 
     ana.shell.run_ok("node backup --out ana.backup");
     fs::rename(ana.shell.home().join("data"), ana.shell.home().join("lost")).unwrap();
-    ana.shell.run_ok("node restore ana.backup --only-member");
+    ana.shell
+        .run_ok("node restore ana.backup --only-member --keep all");
     assert_eq!(fs::read(held.join(agent.file_name())).unwrap(), checkpoint);
     assert!(!held.join("999999").exists());
 }

@@ -1,4 +1,4 @@
-//! The grants of a backup: members, tokens, approvals, data sets and the consent to native jobs. It
+//! The grants of a backup: members, tokens, approvals, and what the node shares with others. It
 //! cannot know which of them were revoked later, so a restore revokes all that the owner does not
 //! keep.
 
@@ -8,7 +8,9 @@ use std::net::SocketAddr;
 use std::path::Path;
 
 use anyhow::{Result, bail, ensure};
+use mesh30k_api::agents::{SAVED_AGENTS_DIR, definition_file};
 use mesh30k_api::tokens::{OWNER_TOKEN_FILE, TokenRequest};
+use mesh30k_blobs::{shared_stored_pins, unshare_stored_pin};
 use mesh30k_chain::KeptMembers;
 use mesh30k_chain::database::LedgerImage;
 use mesh30k_config::datadir::CONFIG_FILE;
@@ -17,23 +19,29 @@ use mesh30k_keys::identity::NodeIdentity;
 use mesh30k_ledger::keys::PublicKey;
 use mesh30k_ledger::query;
 use mesh30k_ledger::types::{Hash, MemberName, TimeMs};
+use mesh30k_models::serving::Settings as ModelSettings;
 use mesh30k_plans::StoredPlans;
 use mesh30k_runtime::private_file;
 use mesh30k_store::Store;
-use mesh30k_tasks::attached::{detach_stored_agents, unsaved_agents};
+use mesh30k_tasks::attached::{
+    detach_stored_agents, restrict_stored_agents, saved_agents, unsaved_agents,
+};
 use mesh30k_tasks::{remove_stored_data_set, stored_data_sets};
+use mesh30k_tasks_core::attached::AllowList;
 use mesh30k_tokens::Tokens;
 use mesh30k_types::agent_name::AgentName;
 use mesh30k_types::host_dir::DirName;
 use serde::Serialize;
 
 use super::scratch_in;
+use crate::cmd::agent::{restrict_to_owner, saved_allow_list};
 use crate::cmd::node::keys_of;
 use crate::confirm::is_confirmed;
 use crate::exit::UsageError;
 use crate::output::note;
 
 const ATTACHED_DIR: &str = "attached";
+const BLOBS_DIR: &str = "blobs";
 const TASKS_DIR: &str = "tasks";
 /// The values of `--keep` that are not the name of a grant.
 const ALL: &str = "all";
@@ -47,9 +55,18 @@ enum Subject {
     LaterMembers,
     /// An entry of `native.allow`.
     NativeJobs(String),
+    /// A setting that gives native jobs more than its default does.
+    Setting(&'static str),
     DataSet(DirName),
+    /// A pinned blob that others may read.
+    Blob(Hash),
     Token(AgentName),
+    /// An agent whose program holds a token.
     Agent(AgentName),
+    /// A saved agent that others may call.
+    SavedAgent(AgentName),
+    /// The models of `model serve`, which share one allow list.
+    Models,
     Plan(Hash),
 }
 
@@ -71,9 +88,12 @@ impl Grant {
             Subject::Operator(name, _) => format!("operator:{name}"),
             Subject::LaterMembers => "later-members".to_owned(),
             Subject::NativeJobs(entry) => format!("native:{entry}"),
+            Subject::Setting(key) => format!("setting:{key}"),
             Subject::DataSet(name) => format!("data:{name}"),
+            Subject::Blob(hash) => format!("blob:{}", hash.short()),
             Subject::Token(name) => format!("token:{name}"),
-            Subject::Agent(name) => format!("agent:{name}"),
+            Subject::Agent(name) | Subject::SavedAgent(name) => format!("agent:{name}"),
+            Subject::Models => "models".to_owned(),
             Subject::Plan(hash) => format!("plan:{}", hash.short()),
         };
         Self {
@@ -93,7 +113,7 @@ impl Grant {
             Subject::Member(..) => "it was removed from the mesh",
             Subject::Operator(..) => "it was removed, or is no longer an operator",
             Subject::LaterMembers => "any of them was removed. You can then readmit the others",
-            _ => "you have revoked it",
+            _ => "you have revoked or restricted it",
         };
         format!("Keep {}? Say no only if {condition}.", self.label())
     }
@@ -116,11 +136,27 @@ impl Grant {
                 "To allow native jobs again, run `mesh30k node config set native.allow NAMES`"
                     .to_owned()
             }
+            Subject::Setting(key) => {
+                format!("To set it again, run `mesh30k node config set {key} VALUE`")
+            }
             Subject::DataSet(name) => {
                 format!("To offer it again, run `mesh30k node data add {name} DIR`")
             }
+            Subject::Blob(hash) => format!(
+                "It stays pinned. To share it again, run `mesh30k node blob pin {}` with --public \
+                 or --allow",
+                hash.short()
+            ),
             Subject::Token(name) => format!("For a new token, run `mesh30k node token add {name}`"),
             Subject::Agent(_) => "It keeps its state if you attach it again".to_owned(),
+            Subject::SavedAgent(name) => format!(
+                "Only you can call it. To allow others, edit `allow` in \
+                 {SAVED_AGENTS_DIR}/{name}.toml in the data directory"
+            ),
+            Subject::Models => {
+                "Only you can call them. To allow others, repeat your `mesh30k model serve` command"
+                    .to_owned()
+            }
             Subject::Plan(_) => {
                 "To approve or schedule it again, repeat its `mesh30k plan run` command".to_owned()
             }
@@ -219,17 +255,69 @@ fn list(dir: &Path, is_alone: bool, now: TimeMs) -> Result<(Vec<Grant>, Option<K
         }
     }
 
-    for entry in config.native.allow {
-        let description = "may run native jobs here".to_owned();
-        grants.push(Grant::new(Subject::NativeJobs(entry), description));
-    }
+    grants.extend(list_native_settings(&config.native));
     for set in stored_data_sets(&dir.join(TASKS_DIR))? {
         let description = format!("jobs can read {}", set.dir.display());
         grants.push(Grant::new(Subject::DataSet(set.name), description));
     }
 
+    for (hash, name) in shared_stored_pins(&dir.join(BLOBS_DIR))? {
+        let description = format!("other nodes can read {name:?}");
+        grants.push(Grant::new(Subject::Blob(hash), description));
+    }
+
+    grants.extend(list_allow_lists(dir)?);
     grants.extend(list_tokens_and_approvals(dir, now)?);
     Ok((grants, members))
+}
+
+/// Returns who may run native jobs, and what those jobs get beyond the defaults.
+fn list_native_settings(native: &NativeSettings) -> Vec<Grant> {
+    let mut grants = Vec::new();
+    for entry in &native.allow {
+        let description = "may run native jobs here".to_owned();
+        grants.push(Grant::new(Subject::NativeJobs(entry.clone()), description));
+    }
+
+    let mut add = |key: &'static str, description: String| {
+        grants.push(Grant::new(Subject::Setting(key), description));
+    };
+    if native.network {
+        add("native.network", "jobs can use the network".to_owned());
+    }
+    if native.unconfined {
+        add("native.unconfined", "jobs may run unconfined".to_owned());
+    }
+    if !native.paths.is_empty() {
+        add(
+            "native.paths",
+            format!("jobs can read {}", native.paths.join(", ")),
+        );
+    }
+    grants
+}
+
+/// Returns the saved agents and the served models that others may call.
+fn list_allow_lists(dir: &Path) -> Result<Vec<Grant>> {
+    let mut names = saved_agents(dir)?;
+    names.sort_unstable();
+
+    let mut lists = Vec::new();
+    for name in names {
+        // An agent with an invalid definition does not start, so nobody can call it.
+        if let Ok(allow) = saved_allow_list(&definition_file(dir, name)) {
+            lists.push((Subject::SavedAgent(name), allow));
+        }
+    }
+    if let Some(service) = ModelSettings::read(dir)?.service {
+        lists.push((Subject::Models, service.allow));
+    }
+
+    Ok(lists
+        .into_iter()
+        .filter(|(_, allow)| allow.allows_others())
+        .map(|(subject, allow)| Grant::new(subject, format!("callers: {allow}")))
+        .collect())
 }
 
 /// Adds the other members on the backup's ledger to `grants`. Returns the list that keeps them all.
@@ -341,6 +429,29 @@ fn disallow_native_jobs(dir: &Path, entry: &str) -> Result<()> {
     )?)
 }
 
+/// Gives a setting its default value.
+fn reset_setting(dir: &Path, key: &str) -> Result<()> {
+    let file = dir.join(CONFIG_FILE);
+    let text = Layers::new().file(&file)?.without(key).to_text()?;
+    Ok(private_file::replace(&file, text.as_bytes())?)
+}
+
+/// Lets only the owner call the models of `model serve`.
+fn restrict_models(dir: &Path) -> Result<()> {
+    let mut settings = ModelSettings::read(dir)?;
+    if let Some(service) = &mut settings.service {
+        service.allow = AllowList::only_owner();
+    }
+    settings.write(dir)?;
+
+    Ok(restrict_stored_agents(&dir.join(ATTACHED_DIR), |agent| {
+        agent
+            .model
+            .as_ref()
+            .is_some_and(|model| model.file.is_some())
+    })?)
+}
+
 /// Revokes the other grants that are not kept. Each write also replaces the file's spare copy.
 fn revoke_others(dir: &Path, grants: &[Grant]) -> Result<()> {
     if grants.iter().all(|grant| grant.is_kept) {
@@ -360,9 +471,16 @@ fn revoke_others(dir: &Path, grants: &[Grant]) -> Result<()> {
         match &grant.subject {
             Subject::Member(..) | Subject::Operator(..) | Subject::LaterMembers => {}
             Subject::NativeJobs(entry) => disallow_native_jobs(dir, entry)?,
+            Subject::Setting(key) => reset_setting(dir, key)?,
             Subject::DataSet(name) => remove_stored_data_set(&dir.join(TASKS_DIR), name)?,
+            Subject::Blob(hash) => unshare_stored_pin(&dir.join(BLOBS_DIR), *hash)?,
             Subject::Token(name) => tokens.revoke(*name)?,
             Subject::Agent(name) => agents.push(*name),
+            Subject::SavedAgent(name) => {
+                restrict_to_owner(&definition_file(dir, *name))?;
+                restrict_stored_agents(&folder, |agent| agent.name == *name)?;
+            }
+            Subject::Models => restrict_models(dir)?,
             Subject::Plan(hash) => plans.revoke(*hash)?,
         }
     }
@@ -392,6 +510,44 @@ mod tests {
             [None; 3]
         );
         assert!(select(&mut [], &[]).is_ok());
+    }
+
+    #[test]
+    fn agents_and_models_are_grants_while_others_may_call_them() {
+        let scratch = tempfile::tempdir().unwrap();
+        let dir = scratch.path();
+        for (name, text) in [
+            ("poet", "command = ['a']"),
+            ("diary", "command = ['a']\nallow = ['owner']"),
+            ("tools", "command = ['a']\nmcp = true"),
+            ("bell", "command = ['a']\non_event = true"),
+            ("broken", "command = ["),
+        ] {
+            let file = definition_file(dir, name.parse().unwrap());
+            private_file::replace(&file, text.as_bytes()).unwrap();
+        }
+        let llama = serde_json::json!({
+            "program": "/a", "arguments": [], "directory": "/", "is_unconfined": false, "environment": {},
+        });
+        let service = serde_json::json!({
+            "names": ["qwen"], "listings": {}, "allow": ["anyone"], "price_uftns": 0,
+            "idle_ms": 1, "timeout_ms": 1, "slots": 1, "gpus": null, "llama": llama,
+        });
+        let settings = ModelSettings {
+            service: Some(serde_json::from_value(service).unwrap()),
+            ..ModelSettings::default()
+        };
+        settings.write(dir).unwrap();
+        let listed = || {
+            let grants = list_allow_lists(dir).unwrap();
+            Vec::from_iter(grants.into_iter().map(|grant| grant.name))
+        };
+        assert_eq!(listed(), ["agent:bell", "agent:poet", "models"]);
+
+        restrict_models(dir).unwrap();
+        assert_eq!(listed(), ["agent:bell", "agent:poet"]);
+        let service = ModelSettings::read(dir).unwrap().service.unwrap();
+        assert_eq!(service.names, ["qwen"]);
     }
 
     #[test]

@@ -101,10 +101,7 @@ fn report(folder: &NodeDir, kind: NetworkKind, is_alone: bool, grants: &[Grant])
         "Verified and restored. The node fetches later blocks and agent state from other nodes, if \
          any has them.",
     );
-    out.line(
-        "Everything else is as it was at the backup, including settings, saved agents, served \
-         models and who may use them.",
-    );
+    out.line("Everything else is as it was at the backup, including settings and the plan policy.");
     for grant in grants {
         out.line(grant.outcome());
     }

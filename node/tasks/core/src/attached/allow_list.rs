@@ -29,6 +29,15 @@ pub enum Allowed {
 pub struct AllowedError(AddressError);
 
 impl AllowList {
+    pub fn only_owner() -> Self {
+        Self(vec![Allowed::Owner])
+    }
+
+    /// Returns whether anyone but the owner in person may call the agent.
+    pub fn allows_others(&self) -> bool {
+        self.0.iter().any(|caller| *caller != Allowed::Owner)
+    }
+
     pub fn allows_anyone(&self) -> bool {
         self.0.contains(&Allowed::Anyone)
     }
