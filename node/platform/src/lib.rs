@@ -8,6 +8,7 @@
 //! | module | provides |
 //! |---|---|
 //! | [`control`] | settings of processes and threads, such as those of `prctl` |
+//! | [`descriptors`] | passing open files to another process |
 //! | [`launch`] | starting a prepared program at an instant |
 //! | [`process`] | a process's CPU time, memory, open files and descendants |
 //! | [`machine`] | the machine's CPU time, memory and default gateway |
@@ -21,6 +22,7 @@
 #![cfg_attr(test, allow(clippy::unwrap_used, clippy::expect_used, clippy::panic))]
 
 pub mod control;
+pub mod descriptors;
 pub mod disk;
 pub mod hardware;
 pub mod identity;

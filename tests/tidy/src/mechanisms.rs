@@ -453,10 +453,6 @@ const MECHANISMS: &[Mechanism] = &[
                 "compiles that module only on Linux",
             ),
             (
-                "node/tasks/native/src/descriptors.rs",
-                "must compile where no native job runs",
-            ),
-            (
                 "node/tasks/native/src/gpu.rs",
                 "finds the device files that a native job may open",
             ),

@@ -35,7 +35,6 @@
 )]
 
 mod data_set;
-mod descriptors;
 mod enforcement;
 pub mod environment;
 mod gpu;

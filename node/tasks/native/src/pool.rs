@@ -19,6 +19,7 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use mesh30k_ledger::types::Hash;
+use mesh30k_platform::descriptors;
 use mesh30k_platform::launch::{BootTimeUs, Progress};
 use mesh30k_types::failure::Failure;
 use mesh30k_types::output::LogStream;
@@ -38,7 +39,7 @@ use crate::protocol::{
     TreeSource, frame, receive,
 };
 use crate::snapshot::SnapshotNews;
-use crate::{DELEGATED_VARIABLE, descriptors, suspend};
+use crate::{DELEGATED_VARIABLE, suspend};
 
 /// A helper exits after it has been idle for one to two times this long.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(10);

@@ -19,6 +19,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use borsh::{BorshDeserialize, BorshSerialize};
+use mesh30k_platform::descriptors;
 use mesh30k_types::connectivity::{Shell, WindowSize, rank_address};
 use mesh30k_types::failure::{Failure, FailureCode};
 use rustix::termios::{Winsize, tcsetwinsize};
@@ -28,7 +29,6 @@ use tokio::net::{TcpSocket, TcpStream, UnixDatagram, UnixStream};
 use tokio::sync::{Notify, watch};
 use tokio::time::timeout;
 
-use crate::descriptors;
 use crate::protocol::{frame, receive};
 
 /// Time limit for one step inside the sandbox. With the steps before it, it stays within the setup

@@ -8,12 +8,12 @@ use std::time::Duration;
 
 use borsh::BorshDeserialize;
 use mesh30k_ledger::types::Hash;
+use mesh30k_platform::descriptors;
 use mesh30k_platform::launch::BootTimeUs;
 use mesh30k_types::failure::Failure;
 use mesh30k_types::live_files::FileQuery;
 
 use super::sys;
-use crate::descriptors;
 use crate::protocol::{Reply, Request, SentTree, frame};
 
 pub(super) struct Channel {

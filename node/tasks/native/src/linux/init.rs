@@ -24,6 +24,7 @@ use std::process::ExitStatus;
 
 use ::landlock::RulesetCreated;
 use borsh::{BorshDeserialize, BorshSerialize};
+use mesh30k_platform::descriptors;
 use mesh30k_types::connectivity::Shell;
 use mesh30k_types::failure::Failure;
 use mesh30k_types::output::Exit;
@@ -39,8 +40,8 @@ use super::sys::{self, Children, Words};
 use super::{channel, cpu, image, landlock, processes, shell};
 use crate::enforcement::Confinement;
 use crate::part_dir::PartDir;
+use crate::portal;
 use crate::protocol::{HostPath, ImageUse, Launch, frame};
-use crate::{descriptors, portal};
 
 /// The stack of a program's process until `exec`. Only the pages that it touches use memory.
 const STACK_BYTES: usize = 8 << 20;

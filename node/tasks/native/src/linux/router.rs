@@ -12,6 +12,7 @@ use std::net::{IpAddr, SocketAddr, SocketAddrV4};
 use std::os::fd::{AsFd as _, OwnedFd};
 use std::os::unix::net::{UnixDatagram, UnixStream};
 
+use mesh30k_platform::descriptors;
 use mesh30k_types::connectivity::{Connectivity, GATEWAY, is_in_subnet};
 use rustix::fs::{fcntl_getfl, fcntl_setfl};
 use rustix::io::Errno;
@@ -19,7 +20,6 @@ use rustix::net::{SocketFlags, SocketType, getpeername, socket_with, sockopt};
 
 use super::network::DNS_PORT;
 use super::{channel, sys};
-use crate::descriptors;
 use crate::portal::Dialed;
 use crate::protocol::{Launch, frame};
 

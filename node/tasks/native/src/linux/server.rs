@@ -12,6 +12,7 @@ use std::path::PathBuf;
 use std::process::Command;
 use std::{fs, io, thread};
 
+use mesh30k_platform::descriptors;
 use rustix::event::{PollFd, PollFlags, poll};
 use rustix::io::{Errno, retry_on_intr};
 use rustix::process::{Resource, Rlimit, setrlimit};
@@ -20,7 +21,6 @@ use super::caller::Caller;
 use super::exposure::{Exposure, Secrets};
 use super::seccomp::Filter;
 use super::{landlock, sys};
-use crate::descriptors;
 use crate::enforcement::Confinement;
 use crate::grants::{Grants, SocketCall, SocketSource};
 use crate::protocol::{Access, HostPath};

@@ -12,6 +12,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
+use mesh30k_platform::descriptors;
 use mesh30k_platform::launch::COMMAND_PREFIX;
 use mesh30k_types::failure::Failure;
 use rustix::process::{self, Pid, Rlimit, WaitOptions};
@@ -34,7 +35,7 @@ use super::{channel, image, landlock, sys};
 use crate::enforcement::Confinement;
 use crate::part_dir::PartDir;
 use crate::protocol::{HostPath, ImageUse, Launch, frame, stopped_before_start};
-use crate::{descriptors, view};
+use crate::view;
 
 /// A part may have this many processes and threads per core, within [`TASKS_MIN`] and
 /// [`TASKS_MAX`].

@@ -11,12 +11,11 @@ use std::process::{Command, ExitStatus};
 use std::time::Duration;
 use std::{fs, io, iter, mem, ptr};
 
+use mesh30k_platform::descriptors;
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use rustix::io::retry_on_intr;
 use rustix::process::Pid;
 use rustix::time::{ClockId, clock_gettime};
-
-use crate::descriptors;
 
 const F_SETSIG: libc::c_int = 10;
 

@@ -9,7 +9,7 @@ use rustix::net::{
     SendAncillaryMessage, SendFlags, recvmsg, sendmsg,
 };
 
-/// Only Linux has these flags, and only Linux runs native jobs.
+/// Only Linux has these flags, and only Linux runs the helpers that need them.
 #[cfg(target_os = "linux")]
 const SEND_FLAGS: SendFlags = SendFlags::NOSIGNAL;
 #[cfg(target_os = "linux")]
@@ -22,9 +22,11 @@ const RECEIVE_FLAGS: RecvFlags = RecvFlags::empty();
 const DESCRIPTORS_MAX: usize = 4;
 const CONTROL_BYTES: usize = rustix::cmsg_space!(ScmRights(DESCRIPTORS_MAX));
 
-/// Sends up to [`DESCRIPTORS_MAX`] descriptors, with the one byte that a stream needs to carry
-/// them.
-pub(crate) fn send(socket: impl AsFd, descriptors: &[BorrowedFd<'_>]) -> io::Result<()> {
+/// Sends up to four descriptors, with the one byte that a stream needs to carry them.
+///
+/// # Errors
+/// There are more descriptors, or the socket fails.
+pub fn send(socket: impl AsFd, descriptors: &[BorrowedFd<'_>]) -> io::Result<()> {
     let mut space = [MaybeUninit::uninit(); CONTROL_BYTES];
     let mut control = SendAncillaryBuffer::new(&mut space);
     if !control.push(SendAncillaryMessage::ScmRights(descriptors)) {
@@ -34,8 +36,12 @@ pub(crate) fn send(socket: impl AsFd, descriptors: &[BorrowedFd<'_>]) -> io::Res
     Ok(())
 }
 
-/// Takes the descriptors of a message. Fails with `WouldBlock` unless that has already been sent.
-pub(crate) fn receive(socket: impl AsFd) -> io::Result<Vec<OwnedFd>> {
+/// Takes the descriptors of a message.
+///
+/// # Errors
+/// Fails with `WouldBlock` unless the message has already been sent, and with `UnexpectedEof` if
+/// the peer has closed the socket.
+pub fn receive(socket: impl AsFd) -> io::Result<Vec<OwnedFd>> {
     let mut space = [MaybeUninit::uninit(); CONTROL_BYTES];
     let mut control = RecvAncillaryBuffer::new(&mut space);
     let flags = RECEIVE_FLAGS | RecvFlags::DONTWAIT;
@@ -60,7 +66,10 @@ pub(crate) fn receive(socket: impl AsFd) -> io::Result<Vec<OwnedFd>> {
 }
 
 /// Like [`receive`], for a message with one descriptor.
-pub(crate) fn receive_one(socket: impl AsFd) -> io::Result<OwnedFd> {
+///
+/// # Errors
+/// Also fails if the message has no descriptor.
+pub fn receive_one(socket: impl AsFd) -> io::Result<OwnedFd> {
     receive(socket)?
         .pop()
         .ok_or_else(|| ErrorKind::InvalidData.into())
