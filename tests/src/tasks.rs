@@ -93,10 +93,10 @@ pub fn paid_cat(payer: &Wallet, hosts: &[NodeId], input: &[u8]) -> Result<PartRu
 /// Returns the sandbox worker processes of the node whose process id is `node`.
 pub fn sandbox_workers(node: u32) -> Vec<Pid> {
     let worker = |path: PathBuf| {
-        let is_child = fs::read_to_string(path.join("status"))
-            .ok()?
-            .contains(&format!("\nPPid:\t{node}\n"));
-        let is_worker = is_child
+        let status = fs::read_to_string(path.join("status")).ok()?;
+        // The fork server has another name, and a worker that has ended has no command line.
+        let is_worker = status.contains(&format!("\nPPid:\t{node}\n"))
+            && status.starts_with("Name:\tmesh30k-sandbox\n")
             && fs::read_to_string(path.join("cmdline"))
                 .ok()?
                 .contains("sandbox-worker");

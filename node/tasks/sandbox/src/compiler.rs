@@ -166,10 +166,9 @@ impl Compiler {
         );
         let mut timer = Timer::new(Duration::from_secs(wall_s), too_slow);
         let compiling = async {
-            let mut process = timer
-                .limit(Process::start(launcher, &request, priority))
-                .await?;
+            let mut process = Process::start(launcher, limits, priority).await?;
             timer.pid = process.id();
+            timer.limit(process.send(&request)).await?;
             let reply = timer.limit(process.receive()).await;
             death = process.death();
             match reply? {

@@ -10,7 +10,7 @@
 //!    wasmtime.
 //! 2. The run waits for a core in a [`Pool`].
 //! 3. A new [`worker`] process opens the job's files, confines itself and runs the program. It
-//!    pauses when the [`FuelMeter`] has no more fuel to give.
+//!    pauses when the [`FuelMeter`] has no more fuel to give. On Linux, a fork server creates it.
 //! 4. The worker sends the output archive through a pipe. The sandbox checks it and writes it to a
 //!    file.
 //!
@@ -32,6 +32,7 @@
 
 mod autogroup;
 mod cache;
+mod child;
 mod compiler;
 mod disk_guard;
 pub mod energy;

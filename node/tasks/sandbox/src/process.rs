@@ -7,16 +7,17 @@ use borsh::BorshSerialize;
 use mesh30k_ledger::codec::decode;
 use mesh30k_ledger::types::Hash;
 use mesh30k_types::blob::BlobRef;
-use rustix::process::{Pid, Signal, kill_process};
+use rustix::process::Signal;
 use tokio::fs::File;
 use tokio::io::{AsyncReadExt, AsyncWriteExt, BufReader};
-use tokio::process::{Child, ChildStdin, ChildStdout};
+use tokio::net::unix::pipe;
 
 use crate::autogroup::Autogroup;
+use crate::child::Child;
 use crate::disk_guard::DiskGuard;
 use crate::error::{SandboxError, printable};
 use crate::launcher::Launcher;
-use crate::protocol::{ProcessLimits, REPLY_BYTES_MAX, Reply, Request, frame};
+use crate::protocol::{ProcessLimits, REPLY_BYTES_MAX, Reply, frame};
 
 /// Size of the pieces in which a worker's output is hashed and written, in bytes.
 const CHUNK_BYTES: u64 = 256 << 10;
@@ -50,8 +51,9 @@ pub(crate) enum Death {
 /// callers set a timeout.
 pub(crate) struct Process {
     child: Child,
-    stdin: ChildStdin,
-    stdout: BufReader<ChildStdout>,
+    stdin: pipe::Sender,
+    stdout: BufReader<pipe::Receiver>,
+    stderr: Option<pipe::Receiver>,
     limits: ProcessLimits,
     death: Option<Death>,
     /// Present until the worker is known to have the lowest priority.
@@ -59,40 +61,32 @@ pub(crate) struct Process {
 }
 
 impl Process {
-    /// Starts a worker and sends it the request.
+    /// Starts a worker, which then waits for a request with these limits. This needs no timeout,
+    /// and its delay is not the job's fault.
     pub(crate) async fn start(
         launcher: &Launcher,
-        request: &Request,
+        limits: ProcessLimits,
         priority: Priority,
     ) -> Result<Self, SandboxError> {
         let is_foreign = priority != Priority::Own;
-        let mut child = launcher
+        let worker = launcher
             .launch(is_foreign)
             .await
             .map_err(SandboxError::cannot("start a sandbox worker"))?;
+        let child = worker.child;
         let autogroup = child.id().filter(|_| is_foreign).and_then(Autogroup::open);
         if let (Some(autogroup), Priority::ForeignAtOnce) = (&autogroup, priority) {
             autogroup.wait_until_lowered().await;
         }
-        let (stdin, stdout) = child
-            .stdin
-            .take()
-            .zip(child.stdout.take())
-            .ok_or_else(|| violation("it has no pipes"))?;
-        let limits = match request {
-            Request::Compile(request) => request.limits,
-            Request::Execute(request) => request.limits,
-        };
-        let mut process = Self {
+        Ok(Self {
             child,
-            stdin,
-            stdout: BufReader::new(stdout),
+            stdin: worker.stdin,
+            stdout: BufReader::new(worker.stdout),
+            stderr: Some(worker.stderr),
             limits,
             death: None,
             autogroup,
-        };
-        process.send(request).await?;
-        Ok(process)
+        })
     }
 
     pub(crate) fn id(&self) -> Option<u32> {
@@ -101,17 +95,11 @@ impl Process {
 
     /// Suspends or continues the worker.
     pub(crate) fn set_suspended(&self, is_suspended: bool) {
-        if let Some(pid) = self.id().and_then(|id| Pid::from_raw(id.try_into().ok()?)) {
-            // This fails only if the worker has ended, which the next read reports.
-            _ = kill_process(
-                pid,
-                if is_suspended {
-                    Signal::STOP
-                } else {
-                    Signal::CONT
-                },
-            );
-        }
+        self.child.signal(if is_suspended {
+            Signal::STOP
+        } else {
+            Signal::CONT
+        });
     }
 
     /// Returns the cause, if a call has failed because the worker ended too early.
@@ -197,7 +185,7 @@ impl Process {
     async fn cause_of_death(&mut self) -> SandboxError {
         self.death = Some(Death::Other);
         let mut stderr = Vec::new();
-        if let Some(pipe) = self.child.stderr.take() {
+        if let Some(pipe) = self.stderr.take() {
             drop(pipe.take(STDERR_BYTES_MAX).read_to_end(&mut stderr).await);
         }
         let stderr = printable(&String::from_utf8_lossy(&stderr));

@@ -38,7 +38,8 @@ const WORKER_MEMORY_BYTES: u64 = 512 << 20;
 /// The configuration of a [`Sandbox`].
 #[derive(Debug, Clone)]
 pub struct SandboxSettings {
-    /// The program and arguments of a process that calls [`crate::worker::main`].
+    /// The program and arguments of a process that calls [`crate::worker::main`]. The sandbox may
+    /// append an argument.
     pub worker: Vec<OsString>,
     /// The directory for compiled modules. Its content runs as machine code, so only this node may
     /// write to it.
@@ -62,7 +63,8 @@ pub struct Load {
     pub waiting: u32,
 }
 
-/// Runs jobs in confined worker processes. An idle sandbox has no worker.
+/// Runs jobs in confined worker processes. An idle sandbox has no worker, and after a few seconds
+/// no other process either.
 pub struct Sandbox {
     launcher: Launcher,
     compiler: Compiler,
@@ -218,15 +220,13 @@ impl Sandbox {
             run.timeout
         );
         let mut timer = Timer::new(run.timeout, too_slow);
-        let priority = self.priority(run);
-        let mut process = timer
-            .limit(Process::start(
-                &self.launcher,
-                &request(run, code),
-                priority,
-            ))
-            .await?;
+        let request = request(run, code);
+        let mut process =
+            Process::start(&self.launcher, request.limits, self.priority(run)).await?;
         timer.pid = process.id();
+        timer
+            .limit(process.send(&Request::Execute(request)))
+            .await?;
         let mut watchdog = Watchdog::new(process.id());
         loop {
             let reply = tokio::select! {
@@ -341,13 +341,13 @@ impl Sandbox {
     }
 }
 
-fn request(run: &Run, code: &Code) -> Request {
+fn request(run: &Run, code: &Code) -> Box<ExecuteRequest> {
     let limits = run.job.limits;
     // A file's buffer can be up to three times as large as the file.
     let data_bytes = limits
         .memory_bytes
         .saturating_add(limits.output_bytes.saturating_mul(3));
-    Request::Execute(Box::new(ExecuteRequest {
+    Box::new(ExecuteRequest {
         job: run.job.clone(),
         code: HostPath::new(&code.path),
         checksum: code.checksum_to_verify(),
@@ -364,7 +364,7 @@ fn request(run: &Run, code: &Code) -> Request {
             cpu_s: run.timeout.as_secs().saturating_add(2),
             memory_bytes: data_bytes.saturating_add(WORKER_MEMORY_BYTES),
         },
-    }))
+    })
 }
 
 fn micros(duration: Duration) -> u64 {

@@ -26,7 +26,7 @@ type Result<T> = std::result::Result<T, Box<dyn Error>>;
 
 fn main() -> ExitCode {
     let args: Vec<String> = std::env::args().skip(1).collect();
-    if args == ["sandbox-worker"] {
+    if args.first().is_some_and(|word| word == "sandbox-worker") {
         mesh30k_sandbox::worker::main();
     }
     ExitCode::from(run(&args).unwrap_or_else(|error| {

@@ -3,15 +3,15 @@
 use std::fs;
 
 use mesh30k_types::blob::BlobRef;
-use wasmtime::{Error, ExternType, Module, OutOfMemory};
+use wasmtime::{Engine, Error, ExternType, Module, OutOfMemory};
 
-use super::{channel, engine, guest, rlimits, segments, system};
+use super::{channel, guest, rlimits, segments, system};
 use crate::compiler::SIMPLIFY;
 use crate::error::SandboxError;
 use crate::header::check_module_header;
 use crate::protocol::{CompileRequest, Reply};
 
-pub(super) fn serve(request: &CompileRequest) -> Result<(), SandboxError> {
+pub(super) fn serve(engine: &Engine, request: &CompileRequest) -> Result<(), SandboxError> {
     let path = request.path.as_path();
     let wasm = fs::read(path).map_err(SandboxError::cannot(format!("read {}", path.display())))?;
     // The cache is keyed by this hash, so a wrong file would affect other jobs.
@@ -21,13 +21,12 @@ pub(super) fn serve(request: &CompileRequest) -> Result<(), SandboxError> {
             path.display()
         )));
     }
-    let engine = engine::new()?;
     rlimits::apply(request.limits)?;
     system::confine()?;
     system::seal()?;
 
     check_module_header(&wasm)?;
-    Module::validate(&engine, &wasm).map_err(|error| {
+    Module::validate(engine, &wasm).map_err(|error| {
         SandboxError::BadModule(format!(
             "invalid or unsupported WebAssembly module: {error:#}"
         ))
@@ -41,7 +40,7 @@ pub(super) fn serve(request: &CompileRequest) -> Result<(), SandboxError> {
         };
         SandboxError::Stopped(format!("{reason}; {SIMPLIFY}"))
     };
-    let module = Module::from_binary(&engine, &wasm).map_err(stopped)?;
+    let module = Module::from_binary(engine, &wasm).map_err(stopped)?;
     check_exports(&module)?;
     guest::link(&module)?;
     let code = module.serialize().map_err(stopped)?;

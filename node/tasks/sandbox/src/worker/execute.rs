@@ -8,12 +8,12 @@ use mesh30k_types::blob::Tree;
 use rustix::io::Errno;
 use wasmtime::{Engine, Module};
 
-use super::{channel, engine, guest, rlimits, system};
+use super::{channel, guest, rlimits, system};
 use crate::error::{SandboxError, printable};
 use crate::protocol::{ExecuteRequest, HostPath, Reply};
 use crate::wasi::Wasi;
 
-pub(super) fn serve(request: ExecuteRequest) -> Result<(), SandboxError> {
+pub(super) fn serve(engine: &Engine, request: ExecuteRequest) -> Result<(), SandboxError> {
     let ExecuteRequest { job, .. } = &request;
     job.check().map_err(SandboxError::cannot("run the job"))?;
     let bad_code = |reason: String| channel::send(&Reply::BadCode(printable(&reason)));
@@ -31,10 +31,9 @@ pub(super) fn serve(request: ExecuteRequest) -> Result<(), SandboxError> {
     for (hash, path) in &request.files {
         files.insert(*hash, open(path)?);
     }
-    let engine = engine::new()?;
     rlimits::apply(request.limits)?;
     system::confine()?;
-    let module = match load(&engine, code) {
+    let module = match load(engine, code) {
         Ok(module) => module,
         Err(error) => return bad_code(format!("{error:#}")),
     };

@@ -5,6 +5,7 @@
 //! allowlist has a gap.
 
 use std::collections::BTreeMap;
+use std::ffi::CStr;
 use std::{fs, io, thread};
 
 use landlock::{
@@ -73,21 +74,30 @@ pub(crate) fn confinement() -> &'static str {
     }
 }
 
-/// Makes the process die with the node, yield CPU and memory to it, and drop the descriptors
-/// inherited from it.
+/// Attaches the process to the node, and makes it yield CPU and memory to the node.
 #[expect(
     unsafe_code,
     reason = "the standard library and rustix do not wrap these system calls"
 )]
 pub(super) fn detach() -> io::Result<()> {
-    process::set_parent_process_death_signal(Some(Signal::KILL))?;
-    rustix::thread::set_name(c"mesh30k-sandbox")?;
+    attach_to_node(c"mesh30k-sandbox")?;
     process::setpriority_process(None, 19)?;
     // Some container runtimes refuse the next two settings. The worker is still safe without them.
     drop(fs::write("/proc/self/oom_score_adj", "1000"));
     // SAFETY: `sched_param` consists of integers, so zero is a valid value. It outlives the call.
     unsafe { libc::sched_setscheduler(0, libc::SCHED_IDLE, &std::mem::zeroed()) };
-    // SAFETY: `worker::main` runs before the process opens any file, so no Rust value owns these
+    Ok(())
+}
+
+/// Names the process, makes it die with the node, and closes the descriptors inherited from that.
+#[expect(
+    unsafe_code,
+    reason = "the standard library and rustix do not wrap these system calls"
+)]
+pub(super) fn attach_to_node(name: &CStr) -> io::Result<()> {
+    process::set_parent_process_death_signal(Some(Signal::KILL))?;
+    rustix::thread::set_name(name)?;
+    // SAFETY: `worker::main` has no file open when it gets here, so no Rust value owns these
     // descriptors.
     if unsafe { libc::syscall(libc::SYS_close_range, 3, libc::c_uint::MAX, 0) } != 0 {
         // `close_range` needs Linux 5.9.
@@ -104,6 +114,14 @@ pub(super) fn detach() -> io::Result<()> {
         }
     }
     Ok(())
+}
+
+/// Ends the process without running the exit handlers of the node's libraries. They would only
+/// write to memory that a forked worker must copy first.
+#[expect(unsafe_code, reason = "the standard library does not wrap `_exit`")]
+pub(super) fn exit(code: i32) -> ! {
+    // SAFETY: The call has no preconditions.
+    unsafe { libc::_exit(code) }
 }
 
 /// Forbids core dumps, which would hold the job's data. `RLIMIT_CORE` does not apply if dumps are

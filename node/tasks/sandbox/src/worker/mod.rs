@@ -7,6 +7,8 @@ mod channel;
 mod compile;
 mod engine;
 mod execute;
+#[cfg(target_os = "linux")]
+mod fork_server;
 mod guest;
 mod limiter;
 #[cfg(target_os = "linux")]
@@ -22,30 +24,45 @@ use linux as system;
 use portable as system;
 pub(crate) use system::confinement;
 
+use wasmtime::Engine;
+
 use crate::error::SandboxError;
 use crate::protocol::{Reply, Request};
 
+/// Whether this system has a fork server.
+pub(crate) const HAS_FORK_SERVER: bool = cfg!(target_os = "linux");
+/// This argument turns the worker's command into that of the fork server.
+pub(crate) const FORK_SERVER_ARGUMENT: &str = "--fork-server";
+
 /// Serves one request from a [`Sandbox`](crate::Sandbox) over stdin and stdout, and exits the
-/// process.
+/// process. As a fork server, it does so in each process that it forks.
 ///
 /// Call it before the process starts a thread or opens a file. It closes all other file
 /// descriptors, and it confines only the calling thread.
 pub fn main() -> ! {
-    if let Err(error) = serve() {
+    // This depends on no job, so a fork server does it once for all its workers.
+    let engine = engine::new();
+    #[cfg(target_os = "linux")]
+    if std::env::args_os().any(|word| word == FORK_SERVER_ARGUMENT) && fork_server::serve().is_err()
+    {
+        system::exit(1);
+    }
+
+    if let Err(error) = serve(engine) {
         // This fails only if the node has gone.
         drop(channel::send(&Reply::Failed(error.sanitized())));
     }
-    std::process::exit(0)
+    system::exit(0)
 }
 
-fn serve() -> Result<(), SandboxError> {
+fn serve(engine: Result<Engine, SandboxError>) -> Result<(), SandboxError> {
     crate::autogroup::enter();
     system::detach().map_err(SandboxError::cannot("prepare the sandbox worker"))?;
     let request: Request = channel::receive()?;
     #[cfg(target_os = "linux")]
     system::hide().map_err(SandboxError::cannot("prepare the sandbox worker"))?;
     match request {
-        Request::Compile(request) => compile::serve(&request),
-        Request::Execute(request) => execute::serve(*request),
+        Request::Compile(request) => compile::serve(&engine?, &request),
+        Request::Execute(request) => execute::serve(&engine?, *request),
     }
 }

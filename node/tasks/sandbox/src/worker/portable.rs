@@ -5,6 +5,7 @@
 //! finished.
 
 use std::io;
+pub(super) use std::process::exit;
 
 use crate::error::SandboxError;
 

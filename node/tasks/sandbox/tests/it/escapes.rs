@@ -256,11 +256,12 @@ async fn lying_worker_is_rejected() {
     let host = Host::new();
     host.run(host.wat("", "")).await;
     let replies = host.dir.path().join("replies");
+    // As a fork server, the script exits. The sandbox then starts it as a worker.
     let script = format!(
-        "/bin/cat '{}'; exec /bin/cat 3>&1 >/dev/null",
+        "[ $# = 0 ] || exit; /bin/cat '{}'; exec /bin/cat 3>&1 >/dev/null",
         replies.display()
     );
-    let host = Host::start(host.dir, &["/bin/sh", "-c", &script]);
+    let host = Host::start(host.dir, &["/bin/sh", "-c", &script, "sh"]);
     let finished = |fuel: u64| encode(&encode(&(2_u8, fuel, 0_u64)));
     let archive = |exit, stdout_bytes, path: &str| {
         let files = BTreeMap::from([(path.to_owned(), 1)]);

@@ -99,10 +99,13 @@ async fn memory_bombs_stop_at_the_limit() {
 #[tokio::test]
 async fn lack_of_host_memory_is_not_a_result() {
     let script = format!(
-        "ulimit -d 200000; exec '{}' sandbox-worker",
+        r#"ulimit -d 200000; exec '{}' sandbox-worker "$@""#,
         crate::host::WORKER
     );
-    let host = Host::start(tempfile::tempdir().unwrap(), &["/bin/sh", "-c", &script]);
+    let host = Host::start(
+        tempfile::tempdir().unwrap(),
+        &["/bin/sh", "-c", &script, "sh"],
+    );
     let run = host.wat("", "(drop (memory.grow (i32.const 8000)))");
     assert!(
         matches!(host.error(run).await, SandboxError::Stopped(text) if text.contains("free memory"))

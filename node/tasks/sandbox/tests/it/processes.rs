@@ -3,28 +3,49 @@
 use std::fs;
 use std::process::{Command, Stdio};
 
+use mesh30k_platform::process::descendants;
 use mesh30k_sandbox::{FuelMeter, Load, Run, SandboxError};
+use mesh30k_types::output::Exit;
 use rustix::process::{Pid, Signal, kill_process};
 
 use crate::host::{Host, WORKER, until};
 
-/// Returns a host whose workers record their process id, and inherit descriptor 9 for a file named
-/// `leaked`.
+/// Returns a host that records each start of the worker's program. The processes have its directory
+/// as an argument, and inherit descriptor 9 for a file named `leaked`.
 fn observed_host() -> Host {
     let dir = tempfile::tempdir().unwrap();
-    let script = format!(
-        "cd '{}'; echo $$ >pid; exec '{WORKER}' sandbox-worker 9>leaked",
-        dir.path().display()
-    );
-    Host::start(dir, &["/bin/sh", "-c", &script])
+    let path = dir.path().display().to_string();
+    let script =
+        format!(r#"cd "$1"; echo $$ >>started; exec '{WORKER}' sandbox-worker "$@" 9>leaked"#);
+    Host::start(dir, &["/bin/sh", "-c", &script, "sh", &path])
 }
 
+/// Returns the fork servers, and the workers that were started directly, in the order of starting.
+fn started(host: &Host) -> Vec<i32> {
+    let text = fs::read_to_string(host.dir.path().join("started")).unwrap();
+    text.lines().map(|line| line.parse().unwrap()).collect()
+}
+
+/// Returns the youngest of the running workers.
 fn last_worker(host: &Host) -> i32 {
-    fs::read_to_string(host.dir.path().join("pid"))
-        .unwrap()
-        .trim()
-        .parse()
-        .unwrap()
+    let start_time = |pid: i32| {
+        let read = |name| fs::read_to_string(format!("/proc/{pid}/{name}")).ok();
+        if read("comm")? != "mesh30k-sandbox\n"
+            || !read("cmdline")?.contains(host.dir.path().to_str()?)
+        {
+            return None;
+        }
+        // This is field 22.
+        stat(pid).get(19)?.parse::<u64>().ok()
+    };
+    let pids = descendants().unwrap().into_iter().map(u32::cast_signed);
+    let workers = pids.filter_map(|pid| Some((start_time(pid)?, pid)));
+    workers.max().unwrap().1
+}
+
+/// Returns whether the process has ended and has been reaped.
+fn is_gone(pid: i32) -> bool {
+    !fs::exists(format!("/proc/{pid}")).unwrap()
 }
 
 /// Returns the fields of `/proc/PID/stat` from the third one on. A process that has ended has none.
@@ -70,8 +91,49 @@ async fn worker_is_confined_and_dies_with_its_future() {
     }
     // Fields 19 and 41 are the nice value and the scheduling policy.
     assert_eq!((&*stat(pid)[16], &*stat(pid)[38]), ("19", "5"));
+    assert!(!started(&host).contains(&pid), "the worker was not forked");
+    // Fields 4 and 5 are the parent and the process group.
+    assert_eq!(
+        stat(pid)[1..3],
+        [std::process::id().to_string(), pid.to_string()]
+    );
     drop(run);
-    until(|| stat(pid).is_empty()).await;
+    until(|| is_gone(pid)).await;
+}
+
+#[tokio::test]
+async fn killed_fork_server_harms_no_job() {
+    let host = observed_host();
+    let meter = FuelMeter::new(1_000);
+    let (paused, ()) = tokio::join!(
+        host.exit(Run {
+            meter: meter.clone(),
+            ..host.toolbox("spin 30")
+        }),
+        async {
+            meter.paused().await;
+            let server = started(&host).pop().unwrap();
+            // On a slow machine, it may have expired.
+            _ = kill_process(Pid::from_raw(server).unwrap(), Signal::KILL);
+            assert_eq!(host.run(host.toolbox("echo next")).await.stdout, "next\n");
+            until(|| is_gone(server)).await;
+            meter.grant(u64::MAX);
+        }
+    );
+    assert_eq!(paused, Exit::Code(0));
+}
+
+#[tokio::test]
+async fn fork_server_is_replaced_after_100_workers() {
+    let host = observed_host();
+    // The compiler is a worker too.
+    for _ in 0..100 {
+        assert_eq!(host.exit(host.wat("", "")).await, Exit::Code(0));
+    }
+    // On a slow machine, more servers expire.
+    let servers = started(&host);
+    assert!((2..50).contains(&servers.len()), "{servers:?}");
+    until(|| is_gone(servers[0])).await;
 }
 
 /// Calls `check` with the process id of a worker that runs a program.
@@ -144,7 +206,8 @@ async fn frozen_worker_stops_until_the_thaw() {
     let checks = async {
         until(|| run.meter.used() > 0).await;
         run.gate.set_frozen(true);
-        until(|| stat(last_worker(&host))[0] == "T").await;
+        let pid = last_worker(&host);
+        until(|| stat(pid)[0] == "T").await;
         let frozen_fuel = run.meter.used();
         run.gate.set_frozen(false);
         until(|| run.meter.used() > frozen_fuel).await;
@@ -204,7 +267,33 @@ async fn worker_has_no_environment_and_dies_with_the_node() {
 }
 
 mod extended {
+    use std::time::Duration;
+
     use super::*;
+
+    #[tokio::test]
+    #[ignore = "is slow: make test-all"]
+    async fn hung_fork_server_is_not_the_jobs_fault() {
+        let host = observed_host();
+        host.run(host.wat("", "")).await;
+        let server = started(&host).pop().unwrap();
+        // On a slow machine, it may have expired.
+        _ = kill_process(Pid::from_raw(server).unwrap(), Signal::STOP);
+
+        // The sandbox waits longer than this for the server.
+        let mut run = host.wat("", "");
+        run.timeout = Duration::from_secs(4);
+        assert_eq!(host.exit(run).await, Exit::Code(0));
+        until(|| is_gone(server)).await;
+    }
+
+    #[tokio::test]
+    #[ignore = "is slow: make test-all"]
+    async fn idle_sandbox_keeps_no_fork_server() {
+        let host = observed_host();
+        host.run(host.wat("", "")).await;
+        until(|| started(&host).into_iter().all(is_gone)).await;
+    }
 
     #[tokio::test]
     #[ignore = "needs root: make test-all"]
