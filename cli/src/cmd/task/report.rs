@@ -115,6 +115,16 @@ const fn remote_parts(task: &TaskStatus) -> u32 {
         .saturating_sub(task.bill.cached_parts)
 }
 
+/// Counts the results that the node has not checked. Native jobs are never checked, so a count
+/// would tell nothing about them.
+pub(super) const fn unverified_parts(task: &TaskStatus) -> u32 {
+    if task.resources.is_some() {
+        0
+    } else {
+        task.bill.unverified_parts
+    }
+}
+
 pub(super) fn state(task: &TaskStatus) -> String {
     match (&task.failure, task.state) {
         (Some(failure), TaskState::Failed) => format!("failed ({})", failure.code.name()),
@@ -136,6 +146,7 @@ fn parts_done(task: &TaskStatus) -> String {
         (paid_parts, "paid"),
         (remote_parts(task).saturating_sub(paid_parts), "remote"),
         (verified_parts, "verified"),
+        (unverified_parts(task), "not verified"),
         (local_parts, "local"),
         (cached_parts, "cached"),
     ];
@@ -401,9 +412,26 @@ fn stdout(client: &ApiClient, task: &TaskStatus, row: &PartRow) -> Result<Option
 
 #[cfg(test)]
 mod tests {
+    use mesh30k_api::tasks::PartStatus;
     use mesh30k_ledger::types::Uftns;
 
     use super::*;
+    use crate::cmd::task::fixtures;
+
+    #[test]
+    fn summary_counts_unverified_results_except_of_native_jobs() {
+        let mut task = fixtures::task(1, TaskState::Done, &[(PartStatus::Done, 4)]);
+        task.bill.unverified_parts = 4;
+        assert_eq!(parts_done(&task), "4 parts (4 remote)");
+
+        task.resources = None;
+        task.bill.verified_parts = 1;
+        task.bill.unverified_parts = 3;
+        assert_eq!(
+            parts_done(&task),
+            "4 parts (4 remote, 1 verified, 3 not verified)"
+        );
+    }
 
     #[test]
     fn bill_names_its_items_and_labels_estimates() {

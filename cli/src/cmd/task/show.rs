@@ -163,6 +163,7 @@ impl TaskView {
         let after: Vec<_> = task.after.iter().map(|id| id.short()).collect();
         let locked = task.bill.locked_uftns;
         let parts = count(task.parts as usize, "part");
+        let unverified = report::unverified_parts(task);
         let mut fields = vec![
             ("task", Some(task.id.to_string())),
             ("name", task.name.clone()),
@@ -178,6 +179,10 @@ impl TaskView {
                         progress::counts(task)
                     )
                 }),
+            ),
+            (
+                "results",
+                (unverified > 0).then(|| format!("{} not verified", grouped(unverified.into()))),
             ),
             ("estimate", self.estimate()),
             ("minimum", group::minimum(task)),

@@ -210,6 +210,9 @@ pub struct Bill {
     /// Number of remote parts that this node ran again, to check a result or to replace one that it
     /// could not read.
     pub verified_parts: u32,
+    /// Number of results that another node computed and this node has not checked. It includes
+    /// those from the cache.
+    pub unverified_parts: u32,
     /// Number of parts that ran on this node, free of charge.
     pub local_parts: u32,
     /// Number of parts whose result came from the cache.

@@ -161,14 +161,6 @@ impl Memory {
     /// Returns a job's result if it was checked at least as strictly as `verify`, and its host has
     /// not lied since.
     pub(super) fn recall(&self, job: &Hash, verify: Verify) -> Option<PartResult> {
-        self.original(job, verify).map(|result| PartResult {
-            run: None,
-            ..result
-        })
-    }
-
-    /// Like [`Self::recall`], but keeps the run that produced the result.
-    pub(super) fn original(&self, job: &Hash, verify: Verify) -> Option<PartResult> {
         let mut results = self.results.lock();
         let cached = results.get(job)?;
         let has_lied = |host| self.trust(host).lied.is_some_and(|lied| lied >= cached.at);

@@ -98,6 +98,6 @@ impl Context {
         } else {
             Verify::Sampled
         };
-        self.memory.original(job, verify)
+        self.memory.recall(job, verify)
     }
 }

@@ -185,7 +185,7 @@ pub(super) fn take_cached_results(funding: &Funding) {
             context.release(run.on.host, run.id);
         }
         funding.keep_output(part, output);
-        task.log(Event::Finished { part, result });
+        task.log(Event::Cached { part, result });
     }
 }
 

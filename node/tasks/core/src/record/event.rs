@@ -342,6 +342,11 @@ pub enum Event {
         part: u32,
         result: PartResult,
     },
+    /// A part takes its result from the cache. `result` names the run of the earlier task.
+    Cached {
+        part: u32,
+        result: PartResult,
+    },
     /// A run has used energy without giving a part its result: it verified one, failed, or lost
     /// against another attempt.
     ExtraRun {

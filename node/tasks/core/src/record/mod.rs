@@ -43,7 +43,8 @@ use crate::funds::Funds;
 use crate::order::{KEEP_MS, RunId};
 use crate::schedule::CandidateId;
 use crate::status::{
-    Bill, PartResult, PartStatus, Stage, TaskProgress, TaskState, TaskStatus, TimelineEntry,
+    Bill, PartResult, PartRun, PartStatus, Stage, TaskProgress, TaskState, TaskStatus,
+    TimelineEntry,
 };
 
 /// Maximum number of timeline entries, except for refutations and the end of the task. Failed
@@ -111,6 +112,8 @@ pub struct TaskRecord {
     model_calls_cost: Uftns,
     mandate: Option<Mandate>,
     bill: Bill,
+    /// The parts whose results this node has neither computed nor checked, with their hosts.
+    unverified: BTreeMap<u32, NodeId>,
     liars: BTreeMap<NodeId, FalseReceipt>,
     disputes: BTreeMap<TxId, Dispute>,
     /// The releases whose refunds the bill has counted.
@@ -162,6 +165,7 @@ impl TaskRecord {
             model_calls_cost: Uftns::ZERO,
             mandate: spec.options.mandate.clone(),
             bill: Bill::default(),
+            unverified: BTreeMap::new(),
             liars: BTreeMap::new(),
             disputes: BTreeMap::new(),
             refunded: BTreeSet::new(),
@@ -295,7 +299,11 @@ impl TaskRecord {
             Event::Disputed { part } => self.on_disputed(part),
             Event::Refunded { tx } => self.on_refunded(at, tx),
             Event::Dropped { part, reason } => self.on_dropped(at, part, reason),
-            Event::Finished { part, result } => self.on_finished(at, part, result),
+            Event::Finished { part, result } => self.on_finished(at, part, result.run, result),
+            Event::Cached { part, mut result } => {
+                let origin = result.run.take();
+                self.on_finished(at, part, origin, result);
+            }
             Event::ExtraRun { footprint } => self.bill.add_extra_run(footprint),
             Event::Refuted {
                 part,
@@ -411,6 +419,7 @@ impl TaskRecord {
     pub fn bill(&self) -> Bill {
         Bill {
             locked_uftns: self.funds.locked(),
+            unverified_parts: u32::try_from(self.unverified.len()).unwrap_or(u32::MAX),
             ..self.bill
         }
     }
@@ -627,7 +636,8 @@ impl TaskRecord {
         self.note(at, Some(part), Stage::Retried, reason);
     }
 
-    fn on_finished(&mut self, at: TimeMs, part: u32, result: PartResult) {
+    /// `origin` is the run that computed the result, in this task or in an earlier one.
+    fn on_finished(&mut self, at: TimeMs, part: u32, origin: Option<PartRun>, result: PartResult) {
         match result.run {
             Some(run) => {
                 let history = self.histories.get_mut(part as usize);
@@ -658,6 +668,9 @@ impl TaskRecord {
             self.checkpoints.remove(&part);
         }
         self.set(part, PartState::Done(Box::new(result)));
+        if let Some(run) = origin.filter(|run| !run.is_verified && run.host != self.requester) {
+            self.unverified.insert(part, run.host);
+        }
         self.discard_if_doubtful(at, part);
     }
 

@@ -529,6 +529,7 @@ impl TaskRecord {
             group.delivered.insert(part);
         }
         self.doubted.remove(&part);
+        self.unverified.remove(&part);
         *old = state;
     }
 }

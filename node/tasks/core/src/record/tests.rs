@@ -14,7 +14,6 @@ use crate::funds::{EscrowSize, Need, Step};
 use crate::order::Slot;
 use crate::schedule::CandidateId;
 use crate::spec::{AgentQuery, NativeProgram, PartSpec, Program, SpecError, TaskOptions, TaskSpec};
-use crate::status::PartRun;
 
 const AT: TimeMs = TimeMs(1);
 const ESCROW: Hash = Hash([9; 32]);
