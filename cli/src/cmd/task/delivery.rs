@@ -654,7 +654,7 @@ impl Delivery {
     /// Fails if a part was delivered and then ran again with another result, because its host was
     /// caught lying.
     fn check_delivered(&self) -> Result<()> {
-        let rows = if self.task.liars.is_empty() {
+        let rows = if self.task.distrusted_hosts.is_empty() {
             Vec::new()
         } else {
             self.client.task_parts(&self.task.id)?

@@ -61,6 +61,10 @@ pub struct TaskStatus {
     pub bill: Bill,
     /// The hosts that signed a false receipt for this task.
     pub liars: Vec<NodeId>,
+    /// The task's hosts that were caught lying, in this task or in another. Their unverified
+    /// results have run again, or `warnings` names them.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub distrusted_hosts: Vec<NodeId>,
     /// The directory in which the client stores the output files.
     pub output_dir: Option<String>,
     /// The client's working directory, below which it stores all other files.
@@ -372,6 +376,7 @@ impl TaskStatus {
             payer,
             bill: Bill::default(),
             liars: Vec::new(),
+            distrusted_hosts: Vec::new(),
             output_dir: None,
             work_dir: None,
             outputs: Outputs::OutDir,

@@ -348,7 +348,7 @@ impl Attempt {
             ));
         }
         tracing::warn!(host = %report.host, part = self.spec.id.part, "a host signed a false receipt");
-        context.memory.on_lie(report.host);
+        self.funding.distrust(report.host);
         self.funding.task.log(Event::Refuted {
             part: self.spec.id.part,
             receipt: Box::new(*receipt),

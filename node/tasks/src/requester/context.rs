@@ -1,6 +1,6 @@
 //! What all tasks of a requester share.
 
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use mesh30k_blobs::Ticket;
@@ -19,6 +19,7 @@ use super::error::TaskError;
 use super::free_work::FreeWork;
 use super::links::Links;
 use super::memory::Memory;
+use super::retention::RetainedTasks;
 use super::submission::{AgentSearch, find_agents};
 use super::uploads::Uploads;
 use crate::executor::Executor;
@@ -36,6 +37,8 @@ pub struct Context {
     pub(super) verifier: Arc<Verifier>,
     pub(super) backlog: BacklogHandle,
     pub(super) memory: Memory,
+    /// All tasks of this node. Each of them holds this context.
+    pub(super) tasks: Weak<RetainedTasks>,
     pub(super) recent_failures: Mutex<RecentFailures>,
     pub(super) links: Links,
     /// Held while this node proves a wrong output.

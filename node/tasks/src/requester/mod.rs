@@ -27,6 +27,7 @@ mod funding;
 mod holdings;
 mod hosts;
 mod journal;
+mod liars;
 mod links;
 mod logs;
 mod memory;

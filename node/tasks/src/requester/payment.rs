@@ -390,7 +390,7 @@ impl Payment {
     async fn blame(&self, execution: &Accepted, found: Option<Hash>) {
         let context = &self.funding.context;
         let receipt = execution.receipt;
-        context.memory.on_lie(receipt.report.host);
+        self.funding.distrust(receipt.report.host);
         let detail = format!(
             "node {} was paid for an invalid output, and gets no more work",
             receipt.report.host

@@ -20,19 +20,13 @@ use super::task::Task;
 use crate::services::{blocking, now};
 
 /// The tasks that the node remembers.
+#[derive(Default)]
 pub(super) struct RetainedTasks {
     tasks: Mutex<BTreeMap<Hash, Task>>,
     retention: tokio::sync::Mutex<Retention>,
 }
 
 impl RetainedTasks {
-    pub(super) fn new(tasks: BTreeMap<Hash, Task>) -> Arc<Self> {
-        Arc::new(Self {
-            tasks: Mutex::new(tasks),
-            retention: tokio::sync::Mutex::default(),
-        })
-    }
-
     pub(super) fn lock(&self) -> MutexGuard<'_, BTreeMap<Hash, Task>> {
         self.tasks.lock()
     }

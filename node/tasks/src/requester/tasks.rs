@@ -97,6 +97,7 @@ impl Tasks {
         let free_work = FreeWork::start(Arc::clone(&services));
         let (backlog, commands) = BacklogHandle::new();
         let uploads = Uploads::open(&services);
+        let retained = Arc::new(RetainedTasks::default());
         let context = Arc::new(Context {
             backlog,
             services,
@@ -104,6 +105,7 @@ impl Tasks {
             host,
             verifier,
             memory,
+            tasks: Arc::downgrade(&retained),
             recent_failures: Mutex::default(),
             links: Links::default(),
             proof_turn: tokio::sync::Mutex::default(),
@@ -142,6 +144,8 @@ impl Tasks {
                 }
             }
         }
+        // A resumed task may catch a liar at once, and must then find the other tasks.
+        retained.lock().clone_from(&tasks);
         keep_inputs_for_retry(
             &context.services.blobs,
             tasks.values().map(|task| &*task.0.task),
@@ -167,7 +171,7 @@ impl Tasks {
         Ok(Self {
             context,
             dir: dir.to_owned(),
-            tasks: RetainedTasks::new(tasks),
+            tasks: retained,
             damaged,
             turns: Turns::new(),
             program_admission: tokio::sync::Mutex::default(),

@@ -157,6 +157,18 @@ fn trusted_liar_is_caught(mesh: &TestMesh, user: &Requester, number: u32) {
         audit.finish().cost_uftns() < BOND.0,
         "it gained more than it will lose"
     );
+
+    // Both tasks name the results of the first that were never checked.
+    let unverified = 100 - honest.bill.verified_parts;
+    assert_eq!(honest.bill.unverified_parts, unverified);
+    let earlier = format!("task {} (part", honest.id.short());
+    assert!(lying.warnings.concat().contains(&earlier), "{lying:?}");
+    let shown = unwrapped(&user.ok(&format!("task show {}", honest.id)));
+    assert!(
+        shown.contains(&format!("{unverified} not verified"))
+            && shown.contains("its unverified results may be wrong: part"),
+        "{shown}"
+    );
     prove(mesh, user, &lying.id, number);
 }
 

@@ -359,6 +359,11 @@ pub enum Event {
         receipt: Box<TaskReceipt>,
         output: Option<Hash>,
     },
+    /// A host was caught lying, in this task or in another. Its unverified results run again, or
+    /// else the task's warnings name them.
+    Distrusted {
+        host: NodeId,
+    },
     /// A client asked to cancel the task. It ends once the payments in progress are complete.
     Cancelling,
     /// The submitter's right was withdrawn. Like [`Self::Cancelling`], but the runs are killed

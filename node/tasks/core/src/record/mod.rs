@@ -22,6 +22,7 @@ mod disputes;
 mod event;
 mod freeze;
 mod group;
+mod liars;
 mod parts;
 mod progress;
 
@@ -35,6 +36,7 @@ use mesh30k_types::failure::{Failure, FailureCode};
 pub use self::disputes::Dispute;
 pub use self::event::{Accepted, Event, Inherited, Settlement, Submission};
 use self::group::Group;
+pub use self::liars::warning_about_other_tasks;
 use self::parts::PartHistory;
 pub use self::parts::{FreeOrder, PartState, PlacedRun};
 pub use self::progress::LiveRuns;
@@ -115,6 +117,10 @@ pub struct TaskRecord {
     /// The parts whose results this node has neither computed nor checked, with their hosts.
     unverified: BTreeMap<u32, NodeId>,
     liars: BTreeMap<NodeId, FalseReceipt>,
+    /// The hosts of this task that were caught lying, in any task.
+    distrusted: BTreeSet<NodeId>,
+    /// True if a lie in another task makes this task's unverified parts run again.
+    repeats_suspect_parts: bool,
     disputes: BTreeMap<TxId, Dispute>,
     /// The releases whose refunds the bill has counted.
     refunded: BTreeSet<TxId>,
@@ -167,6 +173,8 @@ impl TaskRecord {
             bill: Bill::default(),
             unverified: BTreeMap::new(),
             liars: BTreeMap::new(),
+            distrusted: BTreeSet::new(),
+            repeats_suspect_parts: liars::repeats_suspect_parts(submission),
             disputes: BTreeMap::new(),
             refunded: BTreeSet::new(),
             timeline: vec![TimelineEntry {
@@ -319,6 +327,7 @@ impl TaskRecord {
                     },
                 );
             }
+            Event::Distrusted { host } => self.on_distrusted(at, host),
             Event::Cancelling => _ = self.cancellation.get_or_insert(Cancellation::Requested),
             Event::Revoked { reason } => self.cancellation = Some(Cancellation::Revoked(reason)),
             Event::Ended { state, failure } => self.on_ended(at, state, failure),
@@ -384,6 +393,7 @@ impl TaskRecord {
             payer: submission.payer,
             bill: self.bill(),
             liars: self.liars.keys().copied().collect(),
+            distrusted_hosts: self.distrusted.iter().copied().collect(),
             secret_names: submission.spec.options.secrets.names(),
             output_dir: submission.spec.options.output_dir.clone(),
             work_dir: submission.spec.options.work_dir.clone(),
@@ -525,6 +535,7 @@ impl TaskRecord {
         inherited
             .chain(&self.warnings)
             .cloned()
+            .chain(self.suspect_warnings())
             .chain(self.version_warning())
             .chain(self.detached_warning())
             .chain(self.checkpoint_warning())
@@ -671,43 +682,7 @@ impl TaskRecord {
         if let Some(run) = origin.filter(|run| !run.is_verified && run.host != self.requester) {
             self.unverified.insert(part, run.host);
         }
-        self.discard_if_doubtful(at, part);
-    }
-
-    fn on_refuted(&mut self, at: TimeMs, lie: &FalseReceipt) {
-        let host = lie.receipt.report.host;
-        if self.liars.contains_key(&host) {
-            return;
-        }
-        self.liars.insert(host, *lie);
-        let detail = format!("node {host} signed a false receipt and is not paid");
-        self.timeline.push(TimelineEntry {
-            at,
-            part: Some(lie.part),
-            stage: Stage::Refuted,
-            detail,
-        });
-        (0..)
-            .take(self.parts.len())
-            .for_each(|part| self.discard_if_doubtful(at, part));
-    }
-
-    /// Makes a part run again if its result came from a liar and was not verified.
-    fn discard_if_doubtful(&mut self, at: TimeMs, part: u32) {
-        let run = self
-            .parts
-            .get(part as usize)
-            .and_then(|state| state.result()?.run);
-        if let Some(run) = run.filter(|run| !run.is_verified && self.liars.contains_key(&run.host))
-        {
-            self.run_again(part);
-            self.note(
-                at,
-                Some(part),
-                Stage::Retried,
-                format!("node {} lied about another part", run.host),
-            );
-        }
+        self.discard_if_suspect(at, part);
     }
 
     fn on_retried(
@@ -717,6 +692,7 @@ impl TaskRecord {
         mandate: Option<Mandate>,
         failed: bool,
     ) {
+        self.discard_suspect_results(at);
         self.reopen_parts(at, failed);
         self.pace.resume(at);
         if let Some(group) = &mut self.group {

@@ -111,7 +111,7 @@ impl PartState {
             .is_some_and(|result| result.exit == Exit::Stopped)
     }
 
-    const fn has_ended(&self) -> bool {
+    pub(super) const fn has_ended(&self) -> bool {
         matches!(self, Self::Done(_) | Self::Failed(_))
     }
 }

@@ -4,7 +4,7 @@ use mesh30k_ledger::features::pricing::Price;
 use mesh30k_ledger::records::Regions;
 use mesh30k_ledger::types::{AccountId, AgentId};
 use mesh30k_types::blob::BlobRef;
-use mesh30k_types::job::JobError;
+use mesh30k_types::job::{JobError, Limits};
 use mesh30k_types::output::Exit;
 use mesh30k_types::test_support::{context, key};
 
@@ -13,7 +13,10 @@ use crate::caller::Caller;
 use crate::funds::{EscrowSize, Need, Step};
 use crate::order::Slot;
 use crate::schedule::CandidateId;
-use crate::spec::{AgentQuery, NativeProgram, PartSpec, Program, SpecError, TaskOptions, TaskSpec};
+use crate::spec::{
+    AgentQuery, NativeProgram, PartSpec, Program, SpecError, TaskOptions, TaskSpec, Verify,
+    WasmProgram,
+};
 
 const AT: TimeMs = TimeMs(1);
 const ESCROW: Hash = Hash([9; 32]);
@@ -317,6 +320,113 @@ fn lie_discards_the_unverified_results_of_its_host() {
             (&BTreeSet::from([1, 2]), 1, vec![HOST])
         );
     }
+}
+
+const DISTRUSTED: Event = Event::Distrusted { host: HOST };
+const DONE: Event = Event::Ended {
+    state: TaskState::Done,
+    failure: None,
+};
+
+fn wasi_submission(verify: Verify) -> Submission {
+    let mut submission = submission();
+    submission.spec.program = Program::Wasm(WasmProgram {
+        module: BlobRef::of(b""),
+        args: Vec::new(),
+        env: BTreeMap::new(),
+        mounts: Vec::new(),
+        limits: Limits::default(),
+    });
+    submission.spec.options.verify = Some(verify);
+    submission
+}
+
+fn record_of(submission: &Submission, events: impl IntoIterator<Item = Event>) -> TaskRecord {
+    let mut record = TaskRecord::new(submission);
+    for event in events {
+        record.apply(AT, event);
+    }
+    record
+}
+
+#[test]
+fn lie_in_another_task_reruns_the_unverified_parts_of_a_running_task() {
+    let submission = wasi_submission(Verify::Sampled);
+    let events = [paid_part(0, true), paid_part(1, false)].concat();
+    for at in 1..=events.len() {
+        let mut record = record_of(&submission, events[..at].to_vec());
+        // A task that has only a verified result needs no notice.
+        assert_eq!(record.relies_on(HOST), at != 4);
+        assert!(!record.relies_on(NodeId(3)));
+
+        record.apply(AT, DISTRUSTED);
+        for event in &events[at..] {
+            record.apply(AT, event.clone());
+        }
+        assert_eq!(record.waiting(), &BTreeSet::from([1, 2]));
+        assert_eq!(record.bill().unverified_parts, 0);
+        assert!(record.warnings().is_empty() && !record.relies_on(HOST));
+    }
+}
+
+#[test]
+fn lie_in_another_task_names_the_unverified_parts_that_cannot_run_again() {
+    let [.., Event::Finished { part, result }] = paid_part(2, false) else {
+        panic!("the last event finishes the part")
+    };
+    let cached = Event::Cached { part, result };
+    let verified = paid_part(0, true).to_vec();
+    let unverified = [paid_part(1, false).to_vec(), vec![cached]].concat();
+    let complete = [verified, unverified.clone()].concat();
+    let sampled = wasi_submission(Verify::Sampled);
+
+    for (submission, events) in [
+        (sampled.clone(), [complete.clone(), vec![DONE]].concat()),
+        // The driver is about to end this one.
+        (sampled, complete),
+        (wasi_submission(Verify::Never), unverified.clone()),
+        // A call to an agent may have side effects.
+        (submission(), unverified),
+    ] {
+        let mut record = record_of(&submission, events);
+        assert!(record.relies_on(HOST) && record.warnings().is_empty());
+        let waiting = record.waiting().clone();
+
+        record.apply(AT, DISTRUSTED);
+        let status = record.status(&submission, 0);
+        assert_eq!(record.waiting(), &waiting);
+        assert_eq!(
+            (status.bill.unverified_parts, status.bill.cached_parts),
+            (2, 1)
+        );
+        assert!(status.liars.is_empty() && status.distrusted_hosts == [HOST]);
+        assert!(
+            status.warnings.concat().contains("wrong: parts 1, 2;"),
+            "{status:?}"
+        );
+    }
+}
+
+#[test]
+fn retry_reruns_the_parts_that_a_lie_has_made_suspect() {
+    let cancelled = Event::Ended {
+        state: TaskState::Cancelled,
+        failure: None,
+    };
+    let events = paid_part(0, false)
+        .into_iter()
+        .chain([cancelled, DISTRUSTED]);
+    let mut record = record_of(&wasi_submission(Verify::Sampled), events);
+    assert_eq!(record.warnings().len(), 1);
+
+    let retried = Event::Retried {
+        max_cost: None,
+        mandate: None,
+        failed: false,
+    };
+    record.apply(AT, retried);
+    assert_eq!(record.waiting(), &BTreeSet::from([0, 1, 2]));
+    assert!(record.warnings().is_empty());
 }
 
 #[test]
