@@ -229,7 +229,8 @@ pub struct TaskOptions {
 #[serde(rename_all = "lowercase")]
 pub enum Verify {
     Always,
-    /// All parts of a new host, and a smaller share as its results keep matching.
+    /// All parts of a new host, and a smaller share as its results keep matching. An operator's
+    /// host starts with the smallest share.
     #[default]
     Sampled,
     Never,

@@ -3,8 +3,12 @@
 //! The schedule follows BOINC's adaptive replication. A new host is always checked, and less often
 //! as its results keep matching. In addition, a part is checked often enough that lying about parts
 //! of its price does not pay on average.
+//!
+//! Only an [operator's host](HostOwner::Operator) is sampled from its first part.
 
-use mesh30k_ledger::types::{TimeMs, Uftns};
+use mesh30k_ledger::key_policy::KeyPolicy;
+use mesh30k_ledger::operators::Operators;
+use mesh30k_ledger::types::{AccountId, TimeMs, Uftns};
 use serde::{Deserialize, Serialize};
 
 use crate::spec::Verify;
@@ -22,6 +26,29 @@ const UNPROVABLE_FLOOR_PPM: u64 = CERTAIN_PPM / 4;
 /// How long a requester avoids a host that it caught lying.
 const BAN_MS: u64 = 24 * 3_600 * 1_000;
 
+/// Who runs a host, as far as the ledger proves it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum HostOwner {
+    /// The host's account is that of an operator key. A requester relies on each operator anyway,
+    /// because each can publish the programs that run by their bare name.
+    Operator,
+    /// Anyone else. Balances, bonds and past payments prove nothing, because a faucet and paying
+    /// oneself create them. Neither does a validator's seat: some validators may be malicious.
+    Stranger,
+}
+
+impl HostOwner {
+    /// Returns the owner of the host that `account` has registered.
+    pub fn of(account: AccountId, operators: &Operators) -> Self {
+        let mut keys = operators.keys.iter();
+        if keys.any(|key| KeyPolicy::single(*key).account() == account) {
+            Self::Operator
+        } else {
+            Self::Stranger
+        }
+    }
+}
+
 /// One requester's experience with one host.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Trust {
@@ -36,9 +63,18 @@ pub struct Trust {
 impl Trust {
     /// Returns the probability of running a part again, in ppm. `price` and `fuel` come from the
     /// receipt, and `bond` is what the host loses if the receipt is proven false.
-    pub fn check_ppm(&self, verify: Verify, price: Uftns, fuel: u64, bond: Uftns) -> u64 {
+    pub fn check_ppm(
+        &self,
+        verify: Verify,
+        owner: HostOwner,
+        price: Uftns,
+        fuel: u64,
+        bond: Uftns,
+    ) -> u64 {
         match verify {
             Verify::Never => return 0,
+            // The remaining checks find a faulty or hijacked machine.
+            Verify::Sampled if self.is_vouched_for(owner) => return FLOOR_PPM,
             Verify::Sampled if self.has_passed_probation() => {}
             Verify::Sampled | Verify::Always => return CERTAIN_PPM,
         }
@@ -60,6 +96,11 @@ impl Trust {
             UNPROVABLE_FLOOR_PPM
         };
         by_price.max(by_history).clamp(floor, CERTAIN_PPM)
+    }
+
+    /// Returns whether the host needs no probation. One lie ends that for good.
+    pub fn is_vouched_for(&self, owner: HostOwner) -> bool {
+        owner == HostOwner::Operator && self.lied.is_none()
     }
 
     /// Returns whether enough results have matched for sampling to start.
@@ -90,8 +131,10 @@ impl Trust {
 #[cfg(test)]
 mod tests {
     use mesh30k_ledger::types::Hash;
+    use mesh30k_types::test_support::key;
     use proptest::prelude::*;
 
+    use super::HostOwner::{Operator, Stranger};
     use super::*;
 
     const PRICE: Uftns = Uftns(1_000);
@@ -108,13 +151,13 @@ mod tests {
         let paid = (0..2_000).map(|trial| {
             let mut trust = Trust::default();
             for part in 0..500 {
-                if draw(trial, part) < trust.check_ppm(Verify::Sampled, PRICE, 0, bond) {
+                if draw(trial, part) < trust.check_ppm(Verify::Sampled, Stranger, PRICE, 0, bond) {
                     trust.on_match(PRICE);
                 }
             }
             (500..)
                 .take_while(|part| {
-                    draw(trial, *part) >= trust.check_ppm(Verify::Sampled, price, 0, bond)
+                    draw(trial, *part) >= trust.check_ppm(Verify::Sampled, Stranger, price, 0, bond)
                 })
                 .count()
         });
@@ -155,19 +198,46 @@ mod tests {
             ..Trust::default()
         };
         assert_eq!(
-            trust.check_ppm(Verify::Sampled, Uftns::ZERO, 0, Uftns::ZERO),
+            trust.check_ppm(Verify::Sampled, Stranger, Uftns::ZERO, 0, Uftns::ZERO),
             FLOOR_PPM
         );
     }
 
+    #[test]
+    fn only_the_account_of_an_operator_key_is_an_operators() {
+        let account = |number| KeyPolicy::single(key(number).public()).account();
+        let operators = Operators {
+            threshold: 2,
+            keys: vec![key(1).public(), key(2).public()],
+        };
+        assert_eq!(HostOwner::of(account(2), &operators), Operator);
+        for sybil in 3..103 {
+            assert_eq!(HostOwner::of(account(sybil), &operators), Stranger);
+        }
+
+        // Anyone can create an account that lists an operator's key beside their own.
+        let shared = KeyPolicy::new(1, vec![key(1).public(), key(3).public()]);
+        assert_eq!(HostOwner::of(shared.account(), &operators), Stranger);
+    }
+
     proptest! {
         #[test]
+        fn operators_host_is_sampled_from_its_first_part_until_it_lies(price: u64, fuel: u64) {
+            let check_ppm = |trust: Trust, verify| trust.check_ppm(verify, Operator, Uftns(price), fuel, Uftns::ZERO);
+            let mut trust = Trust::default();
+            prop_assert_eq!(check_ppm(trust, Verify::Sampled), FLOOR_PPM);
+            prop_assert_eq!(check_ppm(trust, Verify::Always), CERTAIN_PPM);
+            trust.on_lie(TimeMs(5));
+            prop_assert_eq!(check_ppm(trust, Verify::Sampled), CERTAIN_PPM);
+        }
+
+        #[test]
         fn new_or_caught_host_is_always_checked(matches in 0..100_u64, price: u64, fuel: u64, bond: u64) {
-            let check_ppm = |trust: Trust| trust.check_ppm(Verify::Sampled, Uftns(price), fuel, Uftns(bond));
+            let check_ppm = |trust: Trust| trust.check_ppm(Verify::Sampled, Stranger, Uftns(price), fuel, Uftns(bond));
             let mut trust = Trust::default();
             prop_assert_eq!(check_ppm(trust), CERTAIN_PPM);
             (0..matches).for_each(|_| trust.on_match(PRICE));
-            prop_assert_eq!(trust.check_ppm(Verify::Always, Uftns(price), fuel, Uftns(bond)), CERTAIN_PPM);
+            prop_assert_eq!(trust.check_ppm(Verify::Always, Stranger, Uftns(price), fuel, Uftns(bond)), CERTAIN_PPM);
             trust.on_lie(TimeMs(5));
             prop_assert_eq!(check_ppm(trust), CERTAIN_PPM);
             prop_assert!(trust.is_banned(TimeMs(6)) && !trust.is_banned(TimeMs(5 + BAN_MS)));

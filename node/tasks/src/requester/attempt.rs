@@ -274,11 +274,9 @@ impl Attempt {
                 .read(|state| query::host_bond(state, &account))
         })?;
         let verify = self.funding.task.submission().verify();
-        let check_ppm =
-            context
-                .memory
-                .trust(report.host)
-                .check_ppm(verify, report.price, report.fuel, bond);
+        let owner = context.host_owner(report.host)?;
+        let trust = context.memory.trust(report.host);
+        let check_ppm = trust.check_ppm(verify, owner, report.price, report.fuel, bond);
         Ok(getrandom::u64().unwrap_or(0) % CERTAIN_PPM < check_ppm)
     }
 

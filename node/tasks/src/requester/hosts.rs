@@ -14,6 +14,7 @@ use mesh30k_tasks_core::placement::{MeshView, Order, PlacementError, PlacementRe
 use mesh30k_tasks_core::schedule::net_mg_per_kwh;
 use mesh30k_tasks_core::spec::Prefer;
 use mesh30k_tasks_core::sybil::{Standing, shortlist};
+use mesh30k_tasks_core::trust::HostOwner;
 use mesh30k_types::agent_name::AgentName;
 use mesh30k_types::blob::BlobRef;
 use mesh30k_types::failure::Failure;
@@ -224,6 +225,15 @@ impl Context {
             quotes,
             unavailable,
         })
+    }
+
+    /// Returns whether an operator runs a host.
+    pub(super) fn host_owner(&self, host: NodeId) -> Result<HostOwner, StateError> {
+        let Some(node) = self.services.node(host) else {
+            return Ok(HostOwner::Stranger);
+        };
+        let operators = self.services.ledger.reader().obeyed_operators()?;
+        Ok(HostOwner::of(node.account, &operators))
     }
 
     /// Returns a host's standing, or `None` if it is jailed or has left. Only [`Prefer::Green`]

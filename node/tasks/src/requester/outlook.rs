@@ -74,9 +74,16 @@ impl Context {
             queued: row.queued,
             ..own
         };
-        let is_new = |host: &NodeId| {
-            !services.kind().trusts_reports() && !self.memory.trust(*host).has_passed_probation()
-        };
+        let mut on_probation = BTreeSet::new();
+        for row in quotes {
+            let trust = self.memory.trust(row.host);
+            let is_trusted = services.kind().trusts_reports()
+                || trust.has_passed_probation()
+                || trust.is_vouched_for(self.host_owner(row.host)?);
+            if !is_trusted {
+                on_probation.insert(row.host);
+            }
+        }
         let terms = services.ledger.reader().read(|state| {
             let region = query::account(state, &services.account())?
                 .and_then(|account| account.attested_region());
@@ -87,7 +94,7 @@ impl Context {
             own,
             is_own_offered: services.settings.enabled && !self.executor.is_draining(),
             others: quotes.iter().filter(is_usable).map(candidate).collect(),
-            on_probation: quotes.iter().map(|row| row.host).filter(is_new).collect(),
+            on_probation,
             terms,
         })
     }

@@ -99,6 +99,16 @@ fn newcomer_runs_the_operators_programs_by_name() {
         "HELLO"
     );
 
+    // The founder's host needs no probation. All eight parts are checked once in 16^8 runs.
+    let words: Vec<&str> = "run tools --remote --array 1-8 -- echo {index}"
+        .split(' ')
+        .collect();
+    let rented = newcomer.shell.run(&words);
+    assert!(
+        rented.code == Some(0) && unwrapped(&rented.stderr).contains("not verified"),
+        "{rented:?}"
+    );
+
     // A stranger's newer listing needs its publisher. The founder can replace a program, and go
     // back.
     publish(&newcomer, "forged");
