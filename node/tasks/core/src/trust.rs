@@ -80,12 +80,13 @@ impl Trust {
         }
         let is_provable = fuel <= PROOF_FUEL_MAX;
         // A liar gains price / probability on average before it is caught. Keep that below half of
-        // its stake. Without a bond, the stake is the trust that it has earned, so cheap honest
-        // parts do not cover for one expensive lie.
+        // its stake. The stake is the trust that it has earned, so cheap honest parts do not cover
+        // for one expensive lie. A bond may come from a faucet, so it never raises the stake.
+        let earned = self.matched.0 / 2;
         let stake = if is_provable && !bond.is_zero() {
-            bond.0
+            earned.min(bond.0)
         } else {
-            self.matched.0 / 2
+            earned
         };
         let by_price = price.0.saturating_mul(2 * CERTAIN_PPM).checked_div(stake);
         let by_price = by_price.unwrap_or(if price.is_zero() { 0 } else { CERTAIN_PPM });
@@ -188,7 +189,9 @@ mod tests {
 
     #[test]
     fn cheap_honest_parts_do_not_cover_an_expensive_lie() {
-        assert!(mean_paid_lies(Uftns::ftns(1), Uftns::ZERO) < f64::EPSILON);
+        for bond in [Uftns::ZERO, Uftns::ftns(100)] {
+            assert!(mean_paid_lies(Uftns::ftns(1), bond) < f64::EPSILON);
+        }
     }
 
     #[test]
@@ -221,6 +224,13 @@ mod tests {
     }
 
     proptest! {
+        #[test]
+        fn bond_never_lowers_the_share_of_checks(matches in 0..100_u64, price in 0..10_000_u64, bond: u64) {
+            let trust = Trust { matches, matched: Uftns(matches * PRICE.0), lied: None };
+            let check_ppm = |bond| trust.check_ppm(Verify::Sampled, Stranger, Uftns(price), 0, bond);
+            prop_assert!(check_ppm(Uftns(bond)) >= check_ppm(Uftns::ZERO));
+        }
+
         #[test]
         fn operators_host_is_sampled_from_its_first_part_until_it_lies(price: u64, fuel: u64) {
             let check_ppm = |trust: Trust, verify| trust.check_ppm(verify, Operator, Uftns(price), fuel, Uftns::ZERO);
