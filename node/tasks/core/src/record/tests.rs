@@ -17,6 +17,7 @@ use crate::spec::{
     AgentQuery, NativeProgram, PartSpec, Program, SpecError, TaskOptions, TaskSpec, Verify,
     WasmProgram,
 };
+use crate::trust::{CERTAIN_PPM, HostOwner, Trust};
 
 const AT: TimeMs = TimeMs(1);
 const ESCROW: Hash = Hash([9; 32]);
@@ -427,6 +428,119 @@ fn retry_reruns_the_parts_that_a_lie_has_made_suspect() {
     record.apply(AT, retried);
     assert_eq!(record.waiting(), &BTreeSet::from([0, 1, 2]));
     assert!(record.warnings().is_empty());
+}
+
+/// A host that is honest for some parts of equal price, and then always lies.
+#[derive(Clone, Copy, Debug)]
+struct Liar {
+    owner: HostOwner,
+    bond: Uftns,
+    honest_parts: u32,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Rules {
+    /// The operators were strangers, a bond was the whole stake, and a lie affected only its task.
+    Before,
+    Now,
+}
+
+impl Liar {
+    fn check_ppm(self, mut trust: Trust, price: Uftns, rules: Rules) -> u64 {
+        let mut owner = self.owner;
+        if rules == Rules::Before {
+            owner = HostOwner::Stranger;
+            if !self.bond.is_zero() {
+                trust.matched = Uftns(u64::MAX);
+            }
+        }
+        trust.check_ppm(Verify::Sampled, owner, price, 0, self.bond)
+    }
+
+    /// Gives tasks of three parts to 1,000 such hosts until each is caught. Returns how many wrong
+    /// results the tasks accepted, and how many of those they keep without a warning.
+    fn wrong_results(self, rules: Rules) -> (u32, u32) {
+        const PRICE: Uftns = Uftns(1_000);
+        let submission = wasi_submission(Verify::Sampled);
+        let results = [0, 1, 2].map(|part| {
+            let [.., finished] = paid_part(part, false);
+            finished
+        });
+        let refuted = Event::Refuted {
+            part: 0,
+            receipt: Box::new(receipt()),
+            output: None,
+        };
+        // Knuth's linear congruential generator keeps the figures reproducible.
+        let mut state = 1_u64;
+        let mut is_checked = |trust: Trust| {
+            state = state
+                .wrapping_mul(6_364_136_223_846_793_005)
+                .wrapping_add(1_442_695_040_888_963_407);
+            (state >> 33) % CERTAIN_PPM < self.check_ppm(trust, PRICE, rules)
+        };
+
+        let mut accepted = 0;
+        let mut silent = 0;
+        for _ in 0..1_000 {
+            let mut trust = Trust::default();
+            for _ in 0..self.honest_parts {
+                if is_checked(trust) {
+                    trust.on_match(PRICE);
+                }
+            }
+
+            let mut lies = Vec::new();
+            while !is_checked(trust) {
+                lies.push(results[lies.len() % 3].clone());
+                accepted += 1;
+            }
+
+            for task in lies.chunks(3) {
+                let mut record = record_of(&submission, task.to_vec());
+                let has_caught_host = task.len() < 3;
+                record.apply(
+                    AT,
+                    if has_caught_host {
+                        refuted.clone()
+                    } else {
+                        DONE
+                    },
+                );
+                if rules == Rules::Now && record.relies_on(HOST) {
+                    record.apply(AT, DISTRUSTED);
+                }
+                if record.warnings().is_empty() {
+                    silent += record.status(&submission, 0).parts_done;
+                }
+            }
+        }
+        (accepted, silent)
+    }
+}
+
+/// Run it with `--nocapture` to see the figures.
+#[test]
+fn caught_liar_leaves_no_wrong_result_without_a_warning() {
+    let faucet = Uftns::ftns(10);
+    for (owner, bond, honest_parts, accepted_max) in [
+        (HostOwner::Stranger, Uftns::ZERO, 0, 0),
+        (HostOwner::Stranger, faucet, 0, 0),
+        (HostOwner::Stranger, Uftns::ZERO, 10, 2_000),
+        (HostOwner::Stranger, faucet, 10, 2_000),
+        (HostOwner::Stranger, faucet, 1_000, 17_000),
+        (HostOwner::Operator, Uftns::ZERO, 0, 17_000),
+    ] {
+        let liar = Liar {
+            owner,
+            bond,
+            honest_parts,
+        };
+        let before = liar.wrong_results(Rules::Before);
+        let now = liar.wrong_results(Rules::Now);
+        println!("1,000 of {liar:?}: (accepted, silent) before {before:?}, now {now:?}");
+        assert!(now.0 <= accepted_max && now.1 == 0, "{liar:?}: {now:?}");
+    }
 }
 
 #[test]
