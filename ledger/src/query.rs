@@ -4,6 +4,7 @@ mod canaries;
 mod carbon_report;
 mod creators;
 mod earnings;
+mod funds;
 mod governance;
 mod intensity;
 mod market;
@@ -18,6 +19,7 @@ pub use canaries::{SectorCanary, canary, running_canaries, sector_canaries};
 pub use carbon_report::{CarbonReport, ClimateAwards, FundCheck, Use, UseKey, UseRow};
 pub use creators::{CreatedRecord, temporary_accounts, visit_created_records};
 pub use earnings::{Dividends, dividends, grant};
+pub use funds::{Funds, funds};
 pub use governance::{
     constitution, delegations, delegators, effective_vote, findings, holders, proposal_deposit,
     proposals, tally, terms, treasury_allowance, unsettled_proposals, validator_term, votes,
