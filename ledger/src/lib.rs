@@ -146,6 +146,7 @@ pub mod keys;
 pub mod member_recovery;
 pub mod merkle;
 pub mod mmr;
+pub mod movement;
 pub mod operation;
 pub mod operators;
 pub mod operators_proof;

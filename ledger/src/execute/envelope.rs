@@ -7,6 +7,7 @@ use crate::block::{MAX_BLOCK_WEIGHT, MAX_TRANSACTIONS};
 use crate::features::freeze::highest_command_nonce;
 use crate::features::grants;
 use crate::key_policy::KeyPolicy;
+use crate::movement::Reason;
 use crate::operation::{Effect, Operation};
 use crate::operators::Operators;
 use crate::outcome::Outcome;
@@ -120,7 +121,7 @@ fn charge_state_fee(
     if fee > left {
         return Err(Rejection::StateFeeUnaffordable { fee, left }.into());
     }
-    working.burn(&payer, fee.min(balance))?;
+    working.burn(&payer, fee.min(balance), Reason::Fee)?;
     grants::take_fee(working, &payer, fee.saturating_sub(balance))?;
     Ok(total)
 }

@@ -43,6 +43,7 @@ use crate::invariants;
 use crate::invariants::InvariantViolation;
 use crate::merkle;
 use crate::mmr;
+use crate::movement::{Movement, Reason, Step};
 use crate::outcome::{DueEvent, Outcome, outcomes_root};
 use crate::pauses;
 use crate::records::Tip;
@@ -67,6 +68,8 @@ pub struct Execution {
     pub outcomes: Vec<Outcome>,
     /// The block's automatic events, in order.
     pub due: Vec<DueEvent>,
+    /// Every change of a free balance, sorted by step.
+    pub movements: Vec<Movement>,
     /// The Merkle roots of the execution result. Validators sign them when they vote on the block.
     pub commitment: Commitment,
     /// The block id.
@@ -164,6 +167,7 @@ pub fn execute_with(
         mut changes,
         outcomes,
         due,
+        movements,
         transactions,
     } = apply(state, block, oracle)?;
     let block_id = block.id();
@@ -188,6 +192,7 @@ pub fn execute_with(
         changes,
         outcomes,
         due,
+        movements,
         commitment,
         block: block_id,
         transactions,
@@ -203,6 +208,8 @@ pub struct Applied {
     pub outcomes: Vec<Outcome>,
     /// The block's automatic events, in order.
     pub due: Vec<DueEvent>,
+    /// Every change of a free balance, sorted by step.
+    pub movements: Vec<Movement>,
     /// The transaction ids, in order.
     pub transactions: Vec<TxId>,
 }
@@ -235,6 +242,7 @@ pub fn apply(
     let mut transactions = Vec::with_capacity(block.transactions.len());
     for (index, (signed, Digests { id, .. })) in block.transactions.iter().zip(digests).enumerate()
     {
+        working.movements.step = Step::of_transaction(index);
         let outcome = envelope::run(&mut working, signed, id)?;
         if let Some(rejection) = outcome
             .rejection()
@@ -248,6 +256,7 @@ pub fn apply(
         outcomes.push(outcome);
         transactions.push(id);
     }
+    working.movements.step = Step::END;
     working.move_base_fee(block.weight());
     pay_proposer(&mut working, &fee_account)?;
     working.commit();
@@ -257,10 +266,12 @@ pub fn apply(
     upgrades::advance(&mut working)?;
     seats::advance(&mut working)?;
     pauses::record(&mut working, &block.header);
+    let movements = working.movements.take();
     Ok(Applied {
         changes: finish(working)?,
         outcomes,
         due,
+        movements,
         transactions,
     })
 }
@@ -310,7 +321,7 @@ fn pay_proposer(working: &mut WorkingState<'_>, account: &AccountId) -> Result<(
     }
     // Cannot overflow: fees come from balances, and the sum of all balances fits in a `u64`.
     working
-        .credit(account, fees)
+        .credit(account, fees, Reason::BlockReward)
         .map_err(|stop| stop.into_state_error(keyspace::GLOBALS))
 }
 

@@ -1,5 +1,6 @@
 //! Locking, bonding and slashing of tokens. Each operation also updates the running totals.
 
+use crate::movement::Reason;
 use crate::rejection::Rejection;
 use crate::types::{AccountId, Uftns};
 use crate::working::{ExecError, WorkingState};
@@ -10,14 +11,20 @@ impl WorkingState<'_> {
         &mut self,
         from: &AccountId,
         amount: Uftns,
+        reason: Reason,
     ) -> Result<(), ExecError> {
-        self.debit(from, amount)?;
+        self.debit(from, amount, reason)?;
         self.add_to_treasury(amount)
     }
 
     /// Burns free balance.
-    pub(crate) fn burn(&mut self, from: &AccountId, amount: Uftns) -> Result<(), ExecError> {
-        self.debit(from, amount)?;
+    pub(crate) fn burn(
+        &mut self,
+        from: &AccountId,
+        amount: Uftns,
+        reason: Reason,
+    ) -> Result<(), ExecError> {
+        self.debit(from, amount, reason)?;
         let totals = &mut self.globals_mut().totals;
         totals.burned = totals
             .burned
@@ -37,15 +44,25 @@ impl WorkingState<'_> {
     }
 
     /// Moves free balance into the locked total. The caller stores the amount in its own record.
-    pub(crate) fn lock(&mut self, from: &AccountId, amount: Uftns) -> Result<(), ExecError> {
-        self.debit(from, amount)?;
+    pub(crate) fn lock(
+        &mut self,
+        from: &AccountId,
+        amount: Uftns,
+        reason: Reason,
+    ) -> Result<(), ExecError> {
+        self.debit(from, amount, reason)?;
         self.count_locked(amount)
     }
 
     /// Moves locked funds to an account's free balance. The caller updates its own record.
-    pub(crate) fn unlock(&mut self, to: &AccountId, amount: Uftns) -> Result<(), ExecError> {
+    pub(crate) fn unlock(
+        &mut self,
+        to: &AccountId,
+        amount: Uftns,
+        reason: Reason,
+    ) -> Result<(), ExecError> {
         self.uncount_locked(amount)?;
-        self.credit(to, amount)
+        self.credit(to, amount, reason)
     }
 
     /// Adds to the locked total. Call it when funds move from a pool into a record.
@@ -71,15 +88,18 @@ impl WorkingState<'_> {
     /// Moves free balance to stake. The voting weight is unchanged.
     pub(crate) fn bond(&mut self, id: &AccountId, amount: Uftns) -> Result<(), ExecError> {
         let account = self.account_mut(id)?;
+        let before = account.balance;
         let overdrawn = Rejection::Overdrawn {
             needed: amount,
-            balance: account.balance,
+            balance: before,
         };
-        account.balance = account.balance.checked_sub(amount).ok_or(overdrawn)?;
+        let after = before.checked_sub(amount).ok_or(overdrawn)?;
+        account.balance = after;
         account.stake = account
             .stake
             .checked_add(amount)
             .ok_or(Rejection::AmountOverflow)?;
+        self.movements.record(id, Reason::Bonded, before, after);
         let totals = &mut self.globals_mut().totals;
         totals.balances = totals
             .balances
@@ -99,10 +119,12 @@ impl WorkingState<'_> {
             .stake
             .checked_sub(amount)
             .ok_or(Rejection::AmountOverflow)?;
-        account.balance = account
-            .balance
+        let before = account.balance;
+        let after = before
             .checked_add(amount)
             .ok_or(Rejection::AmountOverflow)?;
+        account.balance = after;
+        self.movements.record(id, Reason::Unbonded, before, after);
         let totals = &mut self.globals_mut().totals;
         totals.stakes = totals
             .stakes
@@ -131,6 +153,8 @@ impl WorkingState<'_> {
             .stake
             .checked_sub(amount)
             .ok_or(Rejection::AmountOverflow)?;
+        let balance = account.balance;
+        self.movements.record(id, Reason::Slashed, balance, balance);
         let burned = amount
             .checked_sub(reward)
             .ok_or(Rejection::AmountOverflow)?;
@@ -143,6 +167,6 @@ impl WorkingState<'_> {
             .burned
             .checked_add(burned)
             .ok_or(Rejection::AmountOverflow)?;
-        self.credit(to, reward)
+        self.credit(to, reward, Reason::SlashReward)
     }
 }

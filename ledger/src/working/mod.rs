@@ -17,6 +17,7 @@ use std::borrow::Cow;
 use crate::codec::encode;
 use crate::fees::BaseFee;
 use crate::finality::ValidatorSet;
+use crate::movement::{MovementLog, Reason};
 use crate::operators::Operators;
 use crate::parameters::{Parameter, Parameters};
 use crate::records::{Account, Due, Globals, Quarter, Regions, Tip, Totals};
@@ -65,6 +66,7 @@ pub(crate) struct WorkingState<'a> {
     block: Layer,
     tx: Layer,
     accounts: Accounts,
+    pub(crate) movements: MovementLog,
     proposer_fees: Uftns,
     /// Number of steps that this block has spent on counting votes.
     pub(crate) count_steps: usize,
@@ -108,6 +110,7 @@ impl<'a> WorkingState<'a> {
             block: layer.clone(),
             tx: layer,
             accounts: Accounts::default(),
+            movements: MovementLog::new(),
             proposer_fees: Uftns::ZERO,
             count_steps: 0,
             opening,
@@ -129,6 +132,7 @@ impl<'a> WorkingState<'a> {
         }
         self.block.globals.clone_from(&self.tx.globals);
         self.accounts.keep();
+        self.movements.commit();
     }
 
     /// Rolls back the changes since the last commit or abort.
@@ -136,6 +140,7 @@ impl<'a> WorkingState<'a> {
         self.tx.raw.clear();
         self.tx.globals.clone_from(&self.block.globals);
         self.accounts.forget();
+        self.movements.abort();
     }
 
     /// Returns all committed changes as a change set.
@@ -301,7 +306,7 @@ impl<'a> WorkingState<'a> {
     }
 
     // Accounts and funds. All balance changes go through these methods, which update the totals and
-    // the voting-weight history.
+    // the voting-weight history, and record the movement.
 
     pub(crate) fn account(&self, id: &AccountId) -> Result<Option<Account>, StateError> {
         Ok(self.peek_account(id)?.map(Cow::into_owned))
@@ -337,7 +342,7 @@ impl<'a> WorkingState<'a> {
     }
 
     /// Returns an account for modification, creating it if it is missing. Do not change its
-    /// balance: the totals would not be updated.
+    /// balance: the totals and the movements would not be updated.
     pub(crate) fn account_mut(&mut self, id: &AccountId) -> Result<&mut Account, StateError> {
         self.accounts.change(self.base, id)
     }
@@ -351,7 +356,12 @@ impl<'a> WorkingState<'a> {
     }
 
     /// Adds to an account's balance, creating the account if it is missing.
-    pub(crate) fn credit(&mut self, id: &AccountId, amount: Uftns) -> Result<(), ExecError> {
+    pub(crate) fn credit(
+        &mut self,
+        id: &AccountId,
+        amount: Uftns,
+        reason: Reason,
+    ) -> Result<(), ExecError> {
         let totals = &mut self.tx.globals.totals;
         totals.balances = totals
             .balances
@@ -361,15 +371,22 @@ impl<'a> WorkingState<'a> {
         let snapshots = self.tx.globals.snapshots;
         let account = self.account_mut(id)?;
         account.checkpoint(height, snapshots);
-        account.balance = account
-            .balance
+        let before = account.balance;
+        let after = before
             .checked_add(amount)
             .ok_or(Rejection::AmountOverflow)?;
+        account.balance = after;
+        self.movements.record(id, reason, before, after);
         Ok(())
     }
 
     /// Subtracts from an account's balance, or rejects an overdraft.
-    pub(crate) fn debit(&mut self, id: &AccountId, amount: Uftns) -> Result<(), ExecError> {
+    pub(crate) fn debit(
+        &mut self,
+        id: &AccountId,
+        amount: Uftns,
+        reason: Reason,
+    ) -> Result<(), ExecError> {
         let height = self.height;
         let snapshots = self.tx.globals.snapshots;
         // If the debit is rejected, the rollback also removes an account created here.
@@ -382,6 +399,7 @@ impl<'a> WorkingState<'a> {
         let rest = balance.checked_sub(amount).ok_or_else(overdrawn)?;
         account.checkpoint(height, snapshots);
         account.balance = rest;
+        self.movements.record(id, reason, balance, rest);
         let totals = &mut self.tx.globals.totals;
         totals.balances = totals.balances.checked_sub(amount).ok_or_else(overdrawn)?;
         Ok(())
@@ -396,7 +414,7 @@ impl<'a> WorkingState<'a> {
         if fee.is_zero() {
             return Ok(());
         }
-        self.debit(payer, fee)?;
+        self.debit(payer, fee, Reason::Fee)?;
         let share = Uftns(fee.0 >> 1);
         let burned = Uftns(fee.0.saturating_sub(share.0));
         let totals = &mut self.tx.globals.totals;

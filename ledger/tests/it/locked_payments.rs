@@ -11,6 +11,7 @@ use mesh30k_ledger::features::escrow::{
     TaskReport,
 };
 use mesh30k_ledger::features::market::Item;
+use mesh30k_ledger::movement::{Reason, Step};
 use mesh30k_ledger::operation::*;
 use mesh30k_ledger::query::{self, CarbonReport};
 use mesh30k_ledger::types::{Hash, NodeId, Scope, Uftns};
@@ -270,6 +271,27 @@ fn host_is_paid_once_and_only_after_its_key_is_public() {
         query::locked_earnings(&world.state, &host).unwrap(),
         Uftns::ZERO
     );
+}
+
+#[test]
+fn locked_payment_is_owed_until_it_becomes_income() {
+    let mut world = world();
+    let payment = lock_payment(&mut world);
+    let owed = |world: &World| {
+        let funds = query::funds(&world.state, &id_of(&bob()), 100).unwrap();
+        funds.locked_payments_uftns
+    };
+    world.must(&key(1), reveal(&[(payment, KEY)]));
+    assert_eq!(owed(&world), Uftns(TOTAL as u64));
+
+    let (_, execution) = world.run(PROOF_WINDOW_MS, Vec::new());
+    let mut movements = execution.movements.iter();
+    let income = movements
+        .find(|it| it.reason == Reason::TaskIncome)
+        .unwrap();
+    assert_eq!((income.step, income.account), (Step::START, id_of(&key(1))));
+    assert_eq!(income.after.0 - income.before.0, PRICE as u64);
+    assert_eq!(owed(&world), Uftns::ZERO);
 }
 
 #[test]

@@ -8,6 +8,7 @@ use thiserror::Error;
 
 use super::{Award, AwardPeriod, AwardStatus, AwardTerms};
 use crate::features::governance::{Endorsements, guardians};
+use crate::movement::Reason;
 use crate::outcome::DueEvent;
 use crate::parameters::Parameter;
 use crate::records::Due;
@@ -260,7 +261,7 @@ pub(crate) fn conclude(
         return Ok(());
     }
     let AwardTerms { to, amount, .. } = award.terms;
-    working.unlock(&to, amount)?;
+    working.unlock(&to, amount, Reason::Award)?;
     working.write(
         key,
         &Award {

@@ -11,6 +11,7 @@ pub use record::{DividendRecord, QUARTERS_KEPT};
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
 
+use crate::movement::Reason;
 use crate::outcome::DueEvent;
 use crate::parameters::Parameter;
 use crate::records::{Account, Due, Holding, Quarter};
@@ -174,10 +175,13 @@ fn catch_up(
     };
     if !amount.is_zero() {
         working.save_voting_weight(account);
-        account.balance = account
-            .balance
+        let balance = account.balance;
+        account.balance = balance
             .checked_add(amount)
             .ok_or(Rejection::AmountOverflow)?;
+        working
+            .movements
+            .record(id, Reason::Dividend, balance, account.balance);
         let totals = &mut working.globals_mut().totals;
         totals.dividends = totals
             .dividends

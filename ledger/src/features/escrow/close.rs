@@ -1,6 +1,7 @@
 //! Refunding, closing and deleting escrows.
 
 use super::{CLOSED_ESCROW_MS, Escrow, EscrowStatus, mandate_record};
+use crate::movement::Reason;
 use crate::outcome::DueEvent;
 use crate::records::Due;
 use crate::types::{EscrowId, Uftns};
@@ -36,7 +37,7 @@ pub(super) fn refund(
     escrow: &Escrow,
     amount: Uftns,
 ) -> Result<(), ExecError> {
-    working.unlock(&escrow.opener, amount)?;
+    working.unlock(&escrow.opener, amount, Reason::Refund)?;
     if let Some(mandate) = escrow.mandate {
         mandate_record::adjust(working, &mandate, |used| used.saturating_sub(amount))?;
     }

@@ -8,6 +8,7 @@ use thiserror::Error;
 use super::{Escrow, EscrowStatus, MAX_ESCROW_MS, MAX_PARTS, Mandate, mandate_record};
 use crate::features::market::revenue::royalty_ppm;
 use crate::features::pricing::ChargeTerms;
+use crate::movement::Reason;
 use crate::records::Due;
 use crate::rejection::{Field, Rejection, within};
 use crate::types::{AccountId, Capabilities, EscrowId, Hash, PolicyTarget, Purpose, TimeMs, Uftns};
@@ -98,7 +99,7 @@ impl EscrowOpen {
             |mandate| mandate_record::draw(working, mandate, &call.account, &self.task, locked);
         let mandate = self.mandate.as_ref().map(draw).transpose()?;
         let terms = self.terms(working, &opener)?;
-        working.lock(&opener, locked)?;
+        working.lock(&opener, locked, Reason::Escrow)?;
         let bytes = usize::try_from(self.parts.div_ceil(8)).unwrap_or(0);
         let escrow = Escrow {
             opener,

@@ -4,8 +4,9 @@ use super::Escrow;
 use crate::features::carbon::credits;
 use crate::features::market::revenue::pay_run;
 use crate::features::pricing::Price;
+use crate::movement::Reason;
 use crate::rejection::Rejection;
-use crate::types::AccountId;
+use crate::types::{AccountId, Capabilities};
 use crate::working::{ExecError, WorkingState};
 
 /// Moves a part's locked price to its host, the funds and the program's sellers, and issues the
@@ -21,7 +22,12 @@ pub(super) fn pay_out(
     credits_ug: u64,
 ) -> Result<u64, ExecError> {
     working.uncount_locked(price.total)?;
-    working.credit(worker, price.base)?;
+    let income = if escrow.capability == Capabilities::INFER {
+        Reason::ModelIncome
+    } else {
+        Reason::TaskIncome
+    };
+    working.credit(worker, price.base, income)?;
     working.add_to_treasury(price.premium)?;
     let totals = &mut working.globals_mut().totals;
     totals.carbon_pool = totals

@@ -7,6 +7,7 @@ use thiserror::Error;
 
 use super::{FaucetPeriod, FaucetRecord};
 use crate::features::topology::index;
+use crate::movement::Reason;
 use crate::parameters::Parameter;
 use crate::rejection::Rejection;
 use crate::types::{PERIOD_MS, TimeMs, Uftns, period_of};
@@ -88,7 +89,7 @@ impl ClaimFaucet {
             amount,
             treasury: *treasury,
         })?;
-        working.credit(&call.account, amount)?;
+        working.credit(&call.account, amount, Reason::Faucet)?;
         working.write(key, &FaucetRecord { period });
         working.write(FaucetPeriod::KEY.to_vec(), &FaucetPeriod { period, paid });
         Ok(FaucetClaimed {

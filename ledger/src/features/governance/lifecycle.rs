@@ -8,6 +8,7 @@ use super::{
     FailureReason, Office, Proposal, ProposalKind, ProposalStatus, RoleChange, SeatChange, Tally,
     TermRecord, Track, emergency, equal_votes,
 };
+use crate::movement::Reason;
 use crate::outcome::DueEvent;
 use crate::records::Due;
 use crate::rejection::{Missing, Rejection};
@@ -312,6 +313,7 @@ pub(super) fn release_deposit(
             .deposit
             .checked_sub(forfeited)
             .ok_or(Rejection::AmountOverflow)?,
+        Reason::DepositRefund,
     )
 }
 

@@ -14,6 +14,7 @@ use super::{
 };
 use crate::codec::encode;
 use crate::features::upgrades;
+use crate::movement::Reason;
 use crate::parameters::Parameter;
 use crate::records::Totals;
 use crate::rejection::{Field, Owned, Rejection, within};
@@ -156,7 +157,7 @@ impl Propose {
         equal_votes::check_proposer(working, &proposal)?;
         equal_votes::check_room(working, &call.account)?;
         proposal.deposit = self.deposit(working, &call.account)?;
-        working.debit(&call.account, proposal.deposit)?;
+        working.debit(&call.account, proposal.deposit, Reason::Deposit)?;
         lifecycle::open(working, &proposal)?;
         Ok(Proposed {
             proposal: proposal.id,

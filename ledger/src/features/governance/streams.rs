@@ -3,6 +3,7 @@
 use borsh::{BorshDeserialize, BorshSerialize};
 use serde::{Deserialize, Serialize};
 
+use crate::movement::Reason;
 use crate::outcome::DueEvent;
 use crate::records::{Due, Lane};
 use crate::state::{StateError, keyspace};
@@ -50,7 +51,7 @@ pub(crate) fn pay_due(
     let Some(mut record) = working.read::<StreamRecord>(&key)? else {
         return Ok(());
     };
-    working.unlock(&record.to, record.amount)?;
+    working.unlock(&record.to, record.amount, Reason::Grant)?;
     record.left = record.left.saturating_sub(1);
     events.push(DueEvent::InstalmentPaid {
         proposal,

@@ -8,6 +8,7 @@ use thiserror::Error;
 use super::revenue::{distribute, purchase_after};
 use super::{Item, Listing, Purchase};
 use crate::features::carbon::credits::transfer;
+use crate::movement::Reason;
 use crate::rejection::{Done, Field, Missing, Rejection, SelfAction, within};
 use crate::types::{Hash, NodeId, PolicyTarget, Uftns};
 use crate::working::{Call, ExecError, WorkingState};
@@ -98,12 +99,13 @@ impl Buy {
         working.debit(
             &buyer,
             price.checked_add(fee).ok_or(Rejection::AmountOverflow)?,
+            Reason::Purchase,
         )?;
         working.add_to_treasury(fee)?;
         if listing.item == Item::Credits {
             transfer(working, &listing.seller, &buyer, self.quantity)?;
         }
-        distribute(working, &mut listing, price, true)?;
+        distribute(working, &mut listing, price, Reason::Sale, true)?;
         listing.terms.stock = listing.terms.stock.saturating_sub(self.quantity);
         listing.is_open = listing.terms.stock > 0 || !listing.item.is_divisible();
         let purchase = purchase_after(working, (&id, &mut listing), &buyer, price, fee)?;

@@ -9,6 +9,7 @@ use super::{Impact, Item, Listing, ListingTerms, Payee, Rating, model_name};
 use crate::defence::Defence;
 use crate::features::carbon::credits::must_hold_credits;
 use crate::features::topology::NodeRecord;
+use crate::movement::Reason;
 use crate::parameters::Parameter;
 use crate::rejection::{Done, Field, Missing, Rejection, within};
 use crate::types::{AccountId, Hash, PolicyTarget, Uftns};
@@ -177,7 +178,7 @@ impl Publish {
             }
         };
         model_name::take(working, &id, &listing)?;
-        working.pay_treasury(&call.account, paid)?;
+        working.pay_treasury(&call.account, paid, Reason::Registration)?;
         working.write(Listing::key(&id), &listing);
         Ok(Published { listing: id, paid })
     }

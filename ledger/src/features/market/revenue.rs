@@ -2,6 +2,7 @@
 
 use super::{Item, Listing, Purchase};
 use crate::features::pricing::Price;
+use crate::movement::Reason;
 use crate::rejection::Rejection;
 use crate::types::{AccountId, Hash, Uftns};
 use crate::working::{ExecError, WorkingState};
@@ -70,7 +71,13 @@ pub(crate) fn pay_run(
     let mut listing = working.listing(id)?;
     let is_counted = is_use(&listing, requester, host);
     let paid = if !matches!(listing.item, Item::Agent(_)) {
-        distribute(working, &mut listing, price.royalty, is_counted)?;
+        distribute(
+            working,
+            &mut listing,
+            price.royalty,
+            Reason::Royalty,
+            is_counted,
+        )?;
         price.royalty
     } else if is_counted {
         listing.impact.earned = listing.impact.earned.saturating_add(price.base);
@@ -93,6 +100,7 @@ pub(super) fn distribute(
     working: &mut WorkingState<'_>,
     listing: &mut Listing,
     revenue: Uftns,
+    seller_reason: Reason,
     is_citation: bool,
 ) -> Result<(), ExecError> {
     let mut rest = revenue;
@@ -103,10 +111,10 @@ pub(super) fn distribute(
         ancestor.impact.citations = ancestor.impact.citations.saturating_add(is_citation.into());
         ancestor.impact.earned = ancestor.impact.earned.saturating_add(share);
         working.write(Listing::key(&payee.listing), &ancestor);
-        working.credit(&payee.account, share)?;
+        working.credit(&payee.account, share, Reason::Royalty)?;
     }
     listing.impact.earned = listing.impact.earned.saturating_add(rest);
-    working.credit(&listing.seller, rest)
+    working.credit(&listing.seller, rest, seller_reason)
 }
 
 /// Returns the buyer's record with one more payment, and counts a new buyer. The caller stores both

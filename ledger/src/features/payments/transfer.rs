@@ -5,6 +5,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
+use crate::movement::Reason;
 use crate::rejection::{Field, Rejection, within};
 use crate::types::{AccountId, Uftns};
 use crate::working::{Call, ExecError, WorkingState};
@@ -148,6 +149,6 @@ fn pay(
     if amount.is_zero() {
         return Err(Rejection::ZeroAmount.into());
     }
-    working.debit(from, amount)?;
-    working.credit(to, amount)
+    working.debit(from, amount, Reason::Sent)?;
+    working.credit(to, amount, Reason::Received)
 }

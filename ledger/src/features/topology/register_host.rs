@@ -11,6 +11,7 @@ use super::{
 };
 use crate::features::grants;
 use crate::features::topology::index;
+use crate::movement::Reason;
 use crate::parameters::Parameter;
 use crate::rejection::{Field, Limit, Rejection, within};
 use crate::types::{AccountId, AgentId, ClusterId, NodeId, SectorId, Uftns, period_of};
@@ -210,7 +211,11 @@ fn pay_price(working: &mut WorkingState<'_>, call: &Call) -> Result<(), ExecErro
         return grants::open(working, &call.account);
     }
     let price = Uftns(working.parameter(Parameter::RegistrationPrice));
-    working.pay_treasury(&call.sponsor.unwrap_or(call.account), price)
+    working.pay_treasury(
+        &call.sponsor.unwrap_or(call.account),
+        price,
+        Reason::Registration,
+    )
 }
 
 /// Assigns a node id and writes the index entries. The caller writes the record. The node counts as

@@ -10,7 +10,7 @@ use mesh30k_ledger::parameters::Parameter;
 use super::{CRATE, golden_file};
 
 /// The ledger's files and folders whose constants do not affect the result of a block.
-const FILES_WITHOUT_RULES: [&str; 12] = [
+const FILES_WITHOUT_RULES: [&str; 13] = [
     "adversary",
     "export.rs",
     "features/priority.rs",
@@ -18,6 +18,7 @@ const FILES_WITHOUT_RULES: [&str; 12] = [
     "invariants.rs",
     "journal.rs",
     "key_points.rs",
+    "movement.rs",
     "query",
     "query.rs",
     "rejection",

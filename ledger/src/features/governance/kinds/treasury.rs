@@ -7,6 +7,7 @@ use std::fmt;
 
 use crate::features::governance::Constitution;
 use crate::features::governance::streams::StreamRecord;
+use crate::movement::Reason;
 use crate::records::Due;
 use crate::rejection::{Field, Missing, Rejection, within};
 use crate::state::StateError;
@@ -171,7 +172,7 @@ impl TreasuryPayment {
             .checked_sub(self.amount)
             .ok_or(Rejection::AmountOverflow)?;
         let Some(Stream { payments, every_ms }) = self.stream else {
-            return working.credit(&self.to, self.amount);
+            return working.credit(&self.to, self.amount, Reason::Grant);
         };
         let record = StreamRecord {
             to: self.to,
@@ -187,6 +188,7 @@ impl TreasuryPayment {
             self.amount
                 .checked_sub(later)
                 .ok_or(Rejection::AmountOverflow)?,
+            Reason::Grant,
         )?;
         working.write(StreamRecord::key(proposal), &record);
         working.schedule(record.next_at, &Due::Instalment(proposal));

@@ -17,7 +17,7 @@ use audit::Auditor;
 use client::Client;
 use coverage::{COMPLETE_AFTER, Coverage};
 use mesh30k_ledger::block::Block;
-use mesh30k_ledger::execute::{SignatureOracle, execute_with};
+use mesh30k_ledger::execute::{Execution, SignatureOracle, execute_with};
 use mesh30k_ledger::features::market::{Impact, Listing, Rating};
 use mesh30k_ledger::finality::Header;
 use mesh30k_ledger::genesis::{Genesis, GenesisAccount, GenesisRole};
@@ -80,7 +80,7 @@ pub fn person(n: usize) -> SecretKey {
     SecretKey::from_seed(Hash::of(format!("person {n}").as_bytes()).0)
 }
 
-fn genesis() -> Genesis {
+pub fn genesis() -> Genesis {
     let mut genesis = crate::common::genesis();
     // Start five minutes before midnight, so that even short runs cross a day boundary.
     genesis.time = genesis.time.plus_ms(57_300_000);
@@ -164,9 +164,9 @@ impl Driver {
         );
     }
 
-    /// Executes one block. Most blocks hold a single operation, so the invariants are checked after
+    /// Executes and returns one block. Most blocks hold a single operation, so the invariants are checked after
     /// almost every operation.
-    fn step(&mut self) {
+    pub fn step(&mut self) -> Block {
         let tip = query::tip(&self.state).unwrap();
         let after_ms = if self.rng.random_ratio(1, 50) {
             self.rng.random_range(1..9_000)
@@ -250,10 +250,28 @@ impl Driver {
         }
         accounts.extend(changed(&execution.changes, b"cc").map(AccountId));
         let listings = changed(&execution.changes, b"cL").map(Hash).collect();
-        self.state.apply(execution.changes);
+        self.apply(execution);
         self.compare(accounts.into_iter(), block.header.height.0);
         self.compare_market(listings, block.header.height.0);
         self.last = Some(block.header);
+        block
+    }
+
+    /// Applies a block's changes, and checks that its movements lead from the old balances to the
+    /// new ones.
+    fn apply(&mut self, execution: Execution) {
+        let mut balances: BTreeMap<AccountId, u64> = changed(&execution.changes, b"a")
+            .map(|id| (AccountId(id), self.account(&AccountId(id)).0))
+            .collect();
+        for movement in &execution.movements {
+            let before = balances.insert(movement.account, movement.after.0);
+            assert_eq!(before, Some(movement.before.0), "{movement:?}");
+        }
+
+        self.state.apply(execution.changes);
+        for (id, balance) in balances {
+            assert_eq!(self.account(&id).0, balance, "{id} lacks a movement");
+        }
     }
 
     fn compare(&self, accounts: impl Iterator<Item = AccountId>, step: u64) {
@@ -395,7 +413,6 @@ impl Driver {
     }
 
     /// Returns the account's free and staked balances from the ledger.
-    #[allow(dead_code, reason = "for the test of the journal")]
     pub fn account(&self, id: &AccountId) -> (u64, u64) {
         let account = query::account(&self.state, id).unwrap().unwrap_or_default();
         (account.balance.0, account.stake.0)
