@@ -91,7 +91,10 @@ mod wait_log;
 mod wallet;
 mod wire;
 
-pub use mesh30k_chain_core::{LedgerStore, Mempool, MempoolError, SignatureCache, StoredBlock};
+pub use mesh30k_chain_core::{
+    AccountHistoryRow, HistoryCursor, LedgerStore, Mempool, MempoolError, SignatureCache,
+    StoredBlock,
+};
 
 pub use announcer::Announcer;
 pub use evidence::{EvidenceKind, EvidenceRow, EvidenceState, EvidenceStore};

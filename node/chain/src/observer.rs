@@ -288,6 +288,7 @@ impl ObserverDriver {
                 certificate,
                 outcomes: execution.outcomes,
                 due: execution.due,
+                movements: execution.movements,
                 commitment,
             };
             let changes = execution.changes;

@@ -99,6 +99,7 @@ pub static CERTIFIED_EXPORT: LazyLock<Vec<String>> = LazyLock::new(|| {
         certificate: certified.certificate.clone(),
         outcomes: certified.execution.outcomes.clone(),
         due: certified.execution.due.clone(),
+        movements: certified.execution.movements.clone(),
         commitment: certified.execution.commitment,
     };
     let changes = ChangeSet::new();

@@ -249,6 +249,7 @@ impl Chain {
             certificate,
             outcomes: execution.outcomes,
             due: execution.due,
+            movements: execution.movements,
             commitment: execution.commitment,
         };
         let position = Some(LogPosition {

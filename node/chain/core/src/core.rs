@@ -45,6 +45,7 @@ struct Executed {
 struct StoredParts {
     outcomes: Vec<mesh30k_ledger::outcome::Outcome>,
     due: Vec<mesh30k_ledger::outcome::DueEvent>,
+    movements: Vec<mesh30k_ledger::movement::Movement>,
     commitment: mesh30k_ledger::finality::Commitment,
     transactions: Vec<TxId>,
 }
@@ -417,6 +418,7 @@ impl Core {
         let stored = StoredParts {
             outcomes: execution.outcomes,
             due: execution.due,
+            movements: execution.movements,
             commitment: execution.commitment,
             transactions: execution.transactions,
         };
@@ -496,6 +498,7 @@ impl Core {
         let StoredParts {
             outcomes,
             due,
+            movements,
             commitment,
             transactions,
         } = lowest.stored;
@@ -504,6 +507,7 @@ impl Core {
             certificate,
             outcomes,
             due,
+            movements,
             commitment,
         };
         let block = FinalBlock {

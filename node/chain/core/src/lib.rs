@@ -117,6 +117,7 @@ pub use snapshot::{SnapshotFailed, SnapshotView};
 pub use span::{block_span, transaction_span};
 pub use speed_tests::{SpeedTests, untrusted_lag_ms};
 pub use state_quota::{Claim, STATE_SHARE_BYTES, StateQuota};
+pub use store::account_history::{AccountHistory, AccountHistoryRow, HistoryCursor};
 pub use store::carbon::CarbonRange;
 pub use store::{FinalBlock, LedgerStore, StoredBlock};
 pub use validator::{Effect, Proposal, Validator};

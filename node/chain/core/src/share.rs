@@ -17,6 +17,7 @@ pub enum Share {
     /// account.
     Temporary,
     /// All other accounts of a public network have one together, because anyone can create more.
+    /// In any network, it also has the history that no transaction caused.
     Strangers,
 }
 

@@ -1,6 +1,7 @@
 //! Persistent storage of the final state, blocks and indexes. Non-final state is never written
 //! here.
 
+pub(crate) mod account_history;
 mod candidate;
 pub(crate) mod carbon;
 mod copy;
@@ -23,24 +24,27 @@ use mesh30k_ledger::block::Block;
 use mesh30k_ledger::codec::{decode, encode};
 use mesh30k_ledger::features::validators::{ends_epoch, next_validators};
 use mesh30k_ledger::finality::{Certificate, Commitment};
+use mesh30k_ledger::movement::{Movement, Step};
 use mesh30k_ledger::outcome::{DueEvent, Outcome};
 use mesh30k_ledger::query;
 use mesh30k_ledger::smt::is_page;
 use mesh30k_ledger::state::{ChangeSet, Entry, Overlay, StateError, StateRead};
 use mesh30k_ledger::transaction::SignedTransaction;
-use mesh30k_ledger::types::{AccountId, Height, TxId};
+use mesh30k_ledger::types::{Height, TxId};
 use mesh30k_ledger::validator_set_change::{ValidatorSetChange, VotedSetChange};
 use parking_lot::{RwLock, RwLockReadGuard};
 
 use crate::restart::{SignedRestart, SignedStatement};
 use crate::state_cache::{RECORDS_BYTES, StateCache};
-use index::{history_place, index_entries};
+use index::index_entries;
 use set_changes::put_set_change;
 use undo::Undo;
 
 const BLOCK_PREFIX: u8 = b'b';
 const TRANSACTION_PREFIX: u8 = b't';
-const ACCOUNT_PREFIX: u8 = b'a';
+/// The height of the last state that was installed without its blocks. It is in the table of blocks,
+/// because it describes that table.
+const SKIPPED_KEY: &[u8] = b"g";
 /// Raft log position of the last final block, from which the node resumes after a restart.
 const POSITION_KEY: &[u8] = b"ledger/final-position";
 /// Height, id, commitment and timestamp of the last final block.
@@ -74,8 +78,18 @@ pub struct StoredBlock {
     pub outcomes: Vec<Outcome>,
     /// The events emitted by scheduled ledger actions in this block.
     pub due: Vec<DueEvent>,
+    /// Every change of a balance, sorted by step. The certificate does not cover them.
+    pub movements: Vec<Movement>,
     /// The execution result. Validators sign it in their votes.
     pub commitment: Commitment,
+}
+
+impl StoredBlock {
+    fn movements_at(&self, step: Step) -> &[Movement] {
+        let start = self.movements.partition_point(|it| it.step < step);
+        let end = self.movements.partition_point(|it| it.step <= step);
+        self.movements.get(start..end).unwrap_or_default()
+    }
 }
 
 /// A final block to be committed to storage.
@@ -167,6 +181,7 @@ impl LedgerStore {
         put_changes(&mut batch, changes);
         if let Some(tip) = tip {
             put_tip(&mut batch, tip);
+            batch.put(Table::Blocks, SKIPPED_KEY.to_vec(), encode(&tip.height));
             if let Some(position) = position {
                 put_position(&mut batch, position);
             } else {
@@ -190,6 +205,7 @@ impl LedgerStore {
         self.delete_state(&mut batch)?;
         put_changes(&mut batch, changes);
         put_tip(&mut batch, tip);
+        batch.put(Table::Blocks, SKIPPED_KEY.to_vec(), encode(&tip.height));
         for handover in validator_set_changes {
             put_set_change(&mut batch, handover);
         }
@@ -454,23 +470,6 @@ impl LedgerStore {
             decode(&bytes, 64).map_err(|error| corrupt("an index entry", &error))?;
         Ok(Some((Height(height), index as usize)))
     }
-
-    /// Returns the positions of the last `limit` transactions that `account` sent or received,
-    /// newest first.
-    pub fn history(
-        &self,
-        account: &AccountId,
-        limit: usize,
-    ) -> Result<Vec<(Height, usize)>, StoreError> {
-        let prefix = prefixed(ACCOUNT_PREFIX, &account.0);
-        let found =
-            self.kv
-                .scan_prefix(Table::Blocks, &prefix, &prefix, ScanLimit::entries(limit))?;
-        Ok(found
-            .iter()
-            .filter_map(|(key, _)| history_place(key))
-            .collect())
-    }
 }
 
 /// Logs a failed read of the state here, because a caller that only displays a value may leave it
@@ -569,9 +568,17 @@ fn put_block(batch: &mut WriteBatch, stored: &StoredBlock, transactions: &[TxId]
     let height = stored.block.header.height;
     batch.put(Table::Blocks, block_key(height), encode(stored));
     let mut entries = Vec::new();
-    for (index, (id, signed)) in (0_u32..).zip(transactions.iter().zip(&stored.block.transactions))
+    for (index, (id, signed)) in transactions
+        .iter()
+        .zip(&stored.block.transactions)
+        .enumerate()
     {
-        entries.extend(index_entries(signed, id, height, index));
+        let step = Step::of_transaction(index);
+        let movements = stored.movements_at(step);
+        entries.extend(index_entries(height, step, Some((signed, *id)), movements));
+    }
+    for step in [Step::START, Step::END] {
+        entries.extend(index_entries(height, step, None, stored.movements_at(step)));
     }
     // RocksDB inserts sorted keys faster, because it can place each key after the previous one
     // without a search.

@@ -59,6 +59,7 @@ impl LedgerReader {
             block,
             outcomes,
             due,
+            movements,
             commitment,
             ..
         } = stored;
@@ -71,6 +72,7 @@ impl LedgerReader {
             changes: ChangeSet::new(),
             outcomes,
             due,
+            movements,
             commitment,
             block: block.id(),
             transactions,

@@ -55,6 +55,7 @@ pub(super) async fn answer(
 fn last_try(ledger: &LedgerReader, whose: VoteParams) -> Result<Option<Attempt>, StoreError> {
     for (height, index) in ledger.store().history(&whose.account, HISTORY_MAX)? {
         if let Some((signed, outcome)) = ledger.store().executed(height, index)?
+            && signed.tx.account == whose.account
             && matches!(&signed.tx.op, Operation::Vote(vote) if vote.proposal == whose.proposal)
         {
             return Ok(Some(Attempt {

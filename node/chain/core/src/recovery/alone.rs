@@ -198,6 +198,7 @@ fn retain(
             changes,
             outcomes,
             due,
+            movements,
             commitment,
             transactions,
             ..
@@ -213,6 +214,7 @@ fn retain(
             certificate,
             outcomes,
             due,
+            movements,
             commitment,
         };
         retained.push(Finalized {

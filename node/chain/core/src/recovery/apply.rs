@@ -204,6 +204,7 @@ fn rehearse(
             certificate,
             outcomes: execution.outcomes,
             due: execution.due,
+            movements: execution.movements,
             commitment: execution.commitment,
         };
         let changes = Arc::new(execution.changes);

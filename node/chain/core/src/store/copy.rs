@@ -5,7 +5,7 @@ use mesh30k_consensus::storage::{FrozenScan, KeyValue, ScanLimit, StoreError, Ta
 use mesh30k_ledger::codec::{decode, encode};
 use mesh30k_ledger::types::Height;
 
-use super::{LedgerStore, POSITION_KEY, STATE_PAGE, block_key, corrupt};
+use super::{LedgerStore, POSITION_KEY, SKIPPED_KEY, STATE_PAGE, block_key, corrupt};
 
 impl LedgerStore {
     /// Emits the encoded height of the last final block, and then pages with that block and the
@@ -40,7 +40,8 @@ impl LedgerStore {
         for rows in misc.chunks(STATE_PAGE) {
             emit(&page(Table::Misc, rows))?;
         }
-        emit(&page(Table::Blocks, block.as_slice()))
+        emit(&page(Table::Blocks, block.as_slice()))?;
+        emit(&skipped_page(height))
     }
 
     /// Emits pages with all stored blocks and their indexes. No block may be committed after
@@ -49,6 +50,8 @@ impl LedgerStore {
         &self,
         emit: &mut dyn FnMut(&[u8]) -> Result<(), E>,
     ) -> Result<(), E> {
+        // This corrects what `copy_state` has said.
+        emit(&skipped_page(self.skipped_until()?))?;
         copy_table(
             Table::Blocks,
             &|from, limit| self.kv.scan(Table::Blocks, from, None, limit),
@@ -90,6 +93,11 @@ fn copy_table<E: From<StoreError>>(
         from = [last.as_slice(), &[0]].concat();
         emit(&page(table, &rows))?;
     }
+}
+
+/// Returns the page which says that the blocks up to `height` may be missing.
+fn skipped_page(height: Height) -> Vec<u8> {
+    page(Table::Blocks, &[(SKIPPED_KEY.to_vec(), encode(&height))])
 }
 
 fn page(table: Table, rows: &[KeyValue]) -> Vec<u8> {

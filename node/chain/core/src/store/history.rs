@@ -3,7 +3,7 @@
 //! Anyone can add to a node's history and carbon totals for almost nothing. Every kept byte
 //! therefore counts against the [`Share`] that caused it, and above the limit the largest share
 //! loses its oldest entries. The node keeps the receipts of its own transactions instead of their
-//! blocks, which others could pad.
+//! blocks, which others could pad. It also keeps the movements of its own money.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::Ordering;
@@ -13,6 +13,7 @@ use mesh30k_consensus::storage::{ScanLimit, StoreError, Table, WriteBatch};
 use mesh30k_ledger::codec::{decode, encode};
 use mesh30k_ledger::finality_proof::FinalityProof;
 use mesh30k_ledger::merkle::ListTree;
+use mesh30k_ledger::movement::{Movement, Step};
 use mesh30k_ledger::outcome::{DueEvent, Outcome};
 use mesh30k_ledger::receipt::Receipt;
 use mesh30k_ledger::transaction::SignedTransaction;
@@ -25,7 +26,9 @@ use crate::share::{Share, Shares};
 
 /// The rest of a receipt's key is its height and its index in the block.
 const RECEIPT_PREFIX: u8 = b'r';
-/// The rest of the key of a [`Kept`] entry is its share, height and index, so a scan finds a
+/// The rest of the key of a step's movements is the height and the step.
+const MOVEMENTS_PREFIX: u8 = b'k';
+/// The rest of the key of a [`Kept`] entry is its share, height and step, so a scan finds a
 /// share's oldest entry.
 const QUEUE_PREFIX: u8 = b'q';
 /// The key of the [`Sizes`]. It is in the table of blocks, so that a copy has it only together with
@@ -42,22 +45,18 @@ type Entries = Vec<(Vec<u8>, Vec<u8>)>;
 /// A part of the history that is deleted as a whole.
 #[derive(Clone, Copy, BorshSerialize, BorshDeserialize)]
 enum Kept {
-    Receipt {
-        height: Height,
-        index: u32,
-    },
+    /// The movements of a step, with the receipt of its transaction if it has one.
+    Step { height: Height, step: Step },
     /// A share's carbon totals of one hour, in the rollup that covers `height`.
-    Carbon {
-        height: Height,
-        hour: TimeMs,
-    },
+    Carbon { height: Height, hour: TimeMs },
 }
 
 impl Kept {
     fn queue_entry(self, share: Share) -> (Vec<u8>, Vec<u8>) {
         let place = match self {
-            Self::Receipt { height, index } => place_key(height, index),
-            Self::Carbon { height, .. } => place_key(height, u32::MAX),
+            Self::Step { height, step } => place_key(height, step.0),
+            // This sorts after the last step of the block.
+            Self::Carbon { height, .. } => height.next().0.to_be_bytes().to_vec(),
         };
         ([queue_prefix(share), place].concat(), encode(&self))
     }
@@ -126,9 +125,28 @@ impl LedgerStore {
         decode_receipt(&bytes).map(Some)
     }
 
-    /// Adds the writes to `batch` that keep the carbon totals of `blocks`, and the receipts of the
-    /// transactions whose indexes `own` lists for each block. The blocks are the next ones to
-    /// prune, and have the same hour.
+    /// Returns the receipt and the movements that are left of a step of a pruned block.
+    pub(super) fn kept_step(
+        &self,
+        height: Height,
+        step: Step,
+    ) -> Result<(Option<Receipt>, Vec<Movement>), StoreError> {
+        let receipt = match step.transaction() {
+            Some(index) => self.kept_receipt(height, index)?,
+            None => None,
+        };
+        let movements = match self.kv.get(Table::Blocks, &movements_key(height, step))? {
+            Some(bytes) => {
+                decode(&bytes, bytes.len()).map_err(|error| corrupt("kept movements", &error))?
+            }
+            None => Vec::new(),
+        };
+        Ok((receipt, movements))
+    }
+
+    /// Adds the writes to `batch` that keep the carbon totals of `blocks`, the automatic movements
+    /// of the kept accounts, and the transactions whose indexes `own` lists for each block. The
+    /// blocks are the next ones to prune, and have the same hour.
     pub(super) fn keep_history(
         &self,
         batch: &mut WriteBatch,
@@ -154,17 +172,25 @@ impl LedgerStore {
             .zip(own)
             .filter(|(_, indexes)| !indexes.is_empty())
         {
-            for (index, receipt) in receipts(stored, indexes) {
+            let height = stored.block.header.height;
+            for (step, receipt) in receipts(stored, indexes) {
                 let share = shares.of(receipt.transaction.tx.account);
-                let mut entries = receipt_entries(&receipt, index);
-                entries.push(
-                    Kept::Receipt {
-                        height: stored.block.header.height,
-                        index,
-                    }
-                    .queue_entry(share),
-                );
+                let mut entries =
+                    step_entries(height, step, Some(&receipt), stored.movements_at(step));
+                entries.push(Kept::Step { height, step }.queue_entry(share));
                 keep(batch, share, entries, 0);
+            }
+        }
+        for stored in blocks {
+            let height = stored.block.header.height;
+            for step in [Step::START, Step::END] {
+                let movements = self.own_movements(stored, step)?;
+                if !movements.is_empty() {
+                    // Anyone can cause a block reward, so it must not displace an own receipt.
+                    let mut entries = step_entries(height, step, None, &movements);
+                    entries.push(Kept::Step { height, step }.queue_entry(Share::Strangers));
+                    keep(batch, Share::Strangers, entries, 0);
+                }
             }
         }
         let carbon = Kept::Carbon {
@@ -176,6 +202,17 @@ impl LedgerStore {
         }
         batch.put(Table::Blocks, SIZES_KEY.to_vec(), encode(&sizes));
         Ok(())
+    }
+
+    /// Returns the movements of a step that belong to the accounts whose history is kept.
+    fn own_movements(&self, stored: &StoredBlock, step: Step) -> Result<Vec<Movement>, StoreError> {
+        let mut own = Vec::new();
+        for movement in stored.movements_at(step) {
+            if self.keeps_history_of(&movement.account)? {
+                own.push(*movement);
+            }
+        }
+        Ok(own)
     }
 
     /// Deletes some of the oldest entries of the largest share, if the kept history exceeds
@@ -225,10 +262,9 @@ impl LedgerStore {
             .map_err(|error| corrupt("an entry of the history", &error))?;
         let mut row_bytes = 0;
         match oldest {
-            Kept::Receipt { height, index } => {
-                if let Some(receipt) = self.kept_receipt(height, index as usize)? {
-                    entries.extend(receipt_entries(&receipt, index));
-                }
+            Kept::Step { height, step } => {
+                let (receipt, movements) = self.kept_step(height, step)?;
+                entries.extend(step_entries(height, step, receipt.as_ref(), &movements));
             }
             Kept::Carbon { height, hour } => {
                 row_bytes = self.delete_carbon_rows(batch, height, |key| {
@@ -264,7 +300,7 @@ fn share_to_trim(sizes: &Sizes, bytes_max: u64) -> Option<(Share, u64)> {
 
 /// Builds the receipts of several transactions. Unlike [`Receipt::build`], it hashes the block's
 /// contents only once.
-fn receipts(stored: &StoredBlock, indexes: &[usize]) -> Vec<(u32, Receipt)> {
+fn receipts(stored: &StoredBlock, indexes: &[usize]) -> Vec<(Step, Receipt)> {
     let transactions = &stored.block.transactions;
     let transaction_leaves: Vec<Hash> = transactions.iter().map(SignedTransaction::leaf).collect();
     let outcomes = stored
@@ -290,17 +326,26 @@ fn receipts(stored: &StoredBlock, indexes: &[usize]) -> Vec<(u32, Receipt)> {
                 validator_set_changes: Vec::new(),
             },
         };
-        Some((u32::try_from(index).ok()?, receipt))
+        Some((Step::of_transaction(index), receipt))
     };
     indexes.iter().copied().filter_map(build).collect()
 }
 
-/// Returns a receipt's entry, and the same index entries that its block had for it.
-fn receipt_entries(receipt: &Receipt, index: u32) -> Entries {
-    let height = receipt.finality.header.height;
-    let mut entries: Entries =
-        index_entries(&receipt.transaction, &receipt.id(), height, index).collect();
-    entries.push((receipt_key(height, index), encode(receipt)));
+/// Returns the entries that keep a step, with the index entries by which it is found.
+fn step_entries(
+    height: Height,
+    step: Step,
+    receipt: Option<&Receipt>,
+    movements: &[Movement],
+) -> Entries {
+    let transaction = receipt.map(|receipt| (&receipt.transaction, receipt.id()));
+    let mut entries: Entries = index_entries(height, step, transaction, movements).collect();
+    if let Some((receipt, index)) = receipt.zip(step.transaction()) {
+        entries.push((receipt_key(height, index as u32), encode(receipt)));
+    }
+    if !movements.is_empty() {
+        entries.push((movements_key(height, step), encode(movements)));
+    }
     entries
 }
 
@@ -325,6 +370,10 @@ fn place_key(height: Height, index: u32) -> Vec<u8> {
 
 fn receipt_key(height: Height, index: u32) -> Vec<u8> {
     prefixed(RECEIPT_PREFIX, &place_key(height, index))
+}
+
+fn movements_key(height: Height, step: Step) -> Vec<u8> {
+    prefixed(MOVEMENTS_PREFIX, &place_key(height, step.0))
 }
 
 fn queue_prefix(share: Share) -> Vec<u8> {

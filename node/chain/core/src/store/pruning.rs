@@ -3,8 +3,8 @@
 //! The state, the last block and the validator-set changes are never pruned, so the node can still
 //! serve snapshots and prove the blocks that it keeps.
 //!
-//! The node keeps carbon totals, and the receipts of its own and its clients' transactions: see
-//! [`super::history`].
+//! The node keeps carbon totals, and the receipts and movements in its own and its clients'
+//! history: see [`super::history`].
 //!
 //! It also keeps *anchors*: the certificate of the first block of each Raft term, and of the first
 //! after a long pause. A validator that is restored from a snapshot forks the chain at such a block,
@@ -16,6 +16,7 @@ use std::sync::atomic::Ordering;
 use mesh30k_consensus::storage::{ScanLimit, StoreError, Table, Write, WriteBatch};
 use mesh30k_ledger::codec::{decode, encode};
 use mesh30k_ledger::finality::{Certificate, Header};
+use mesh30k_ledger::movement::{Movement, Step};
 use mesh30k_ledger::operation::Operation;
 use mesh30k_ledger::pauses::is_pause;
 use mesh30k_ledger::query;
@@ -82,7 +83,7 @@ impl LedgerStore {
         self.retention_ms
     }
 
-    /// Makes pruning keep the receipts in the history of these accounts. The choice is persistent.
+    /// Makes pruning keep the history of these accounts. The choice is persistent.
     pub fn keep_history_of(&self, accounts: &BTreeSet<AccountId>) -> Result<(), StoreError> {
         let mut batch = WriteBatch::new();
         for account in accounts {
@@ -267,7 +268,7 @@ impl LedgerStore {
         Ok(Shares::Public { clients })
     }
 
-    fn keeps_history_of(&self, account: &AccountId) -> Result<bool, StoreError> {
+    pub(super) fn keeps_history_of(&self, account: &AccountId) -> Result<bool, StoreError> {
         Ok(self
             .kv
             .get(Table::Misc, &kept_account_key(account))?
@@ -283,7 +284,8 @@ impl LedgerStore {
     ) -> Result<Vec<usize>, StoreError> {
         let mut indexes = Vec::new();
         for (index, signed) in stored.block.transactions.iter().enumerate() {
-            if self.is_own_history(signed, own)? {
+            let movements = stored.movements_at(Step::of_transaction(index));
+            if self.is_own_history(signed, movements, own)? {
                 indexes.push(index);
             }
         }
@@ -293,6 +295,7 @@ impl LedgerStore {
     fn is_own_history(
         &self,
         signed: &SignedTransaction,
+        movements: &[Movement],
         own: Option<NodeId>,
     ) -> Result<bool, StoreError> {
         match &signed.tx.op {
@@ -304,7 +307,7 @@ impl LedgerStore {
             }
             _ => {}
         }
-        for account in touched(signed) {
+        for account in touched(Some(signed), movements) {
             if self.keeps_history_of(&account)? {
                 return Ok(true);
             }

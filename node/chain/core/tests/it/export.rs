@@ -9,7 +9,7 @@ use mesh30k_consensus::app::LogPosition;
 use mesh30k_consensus::finality::snapshot::Assembler;
 use mesh30k_consensus::storage::{FlushMode, KvStore as _, MemDisk, ScanLimit, Table};
 use mesh30k_ledger::block::Block;
-use mesh30k_ledger::execute::execute;
+use mesh30k_ledger::execute::{Execution, execute};
 use mesh30k_ledger::export::ImportError;
 use mesh30k_ledger::features::topology::NodeRegistration;
 use mesh30k_ledger::finality::{Certificate, Header, Phase, Validator, ValidatorSet, Vote};
@@ -174,11 +174,23 @@ pub fn finalise_after(
             .iter()
             .all(mesh30k_ledger::outcome::Outcome::is_executed)
     );
+    certify_and_commit(store, genesis, validator, block, done)
+}
+
+/// Makes an executed block final. Returns the ids of its transactions.
+pub fn certify_and_commit(
+    store: &LedgerStore,
+    genesis: &Genesis,
+    validator: &SecretKey,
+    block: Block,
+    done: Execution,
+) -> Vec<TxId> {
+    let validators = query::validator_set(store).unwrap();
     let vote = Vote {
         phase: Phase::First,
-        context,
-        epoch,
-        round: tip.round,
+        context: genesis.context(),
+        epoch: block.header.epoch,
+        round: block.header.round,
         height: block.header.height,
         block: done.block,
         parent: block.header.parent,
@@ -202,6 +214,7 @@ pub fn finalise_after(
         certificate,
         outcomes: done.outcomes,
         due: done.due,
+        movements: done.movements,
         commitment: done.commitment,
     };
     let changes = &done.changes;

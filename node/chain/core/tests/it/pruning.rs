@@ -91,7 +91,11 @@ fn chain_with_gaps(genesis: &Genesis, gaps_ms: &[u64]) -> LedgerStore {
 }
 
 /// Installs the state of `source`, without any of its blocks or certificates.
-fn sync(genesis: &Genesis, own: &LedgerStore, source: &LedgerStore) -> Result<(), SnapshotFailed> {
+pub(crate) fn sync(
+    genesis: &Genesis,
+    own: &LedgerStore,
+    source: &LedgerStore,
+) -> Result<(), SnapshotFailed> {
     let mut installed = None;
     source.with_snapshot(genesis.context(), |view| {
         let view = view.unwrap();

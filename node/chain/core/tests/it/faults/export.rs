@@ -58,6 +58,7 @@ fn receipt(store: &LedgerStore, genesis: &Genesis, id: &TxId) -> Receipt {
         certificate,
         outcomes,
         due,
+        movements,
         commitment,
     } = store.block(height).unwrap().unwrap();
     let validator_set_changes = needed_for_certificate(
@@ -81,6 +82,7 @@ fn receipt(store: &LedgerStore, genesis: &Genesis, id: &TxId) -> Receipt {
         changes: ChangeSet::new(),
         outcomes,
         due,
+        movements,
         commitment,
         block: block.id(),
         transactions,
@@ -105,6 +107,7 @@ pub(super) fn comes_back_between_two_epochs(genesis: &Genesis, store: &LedgerSto
             changes,
             outcomes,
             due,
+            movements,
             commitment,
             transactions,
             ..
@@ -114,6 +117,7 @@ pub(super) fn comes_back_between_two_epochs(genesis: &Genesis, store: &LedgerSto
             certificate,
             outcomes,
             due,
+            movements,
             commitment,
         };
         let changes = &changes;

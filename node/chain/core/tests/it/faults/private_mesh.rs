@@ -222,6 +222,7 @@ fn replay(genesis: &Genesis, peer: &LedgerStore, last: Height) -> LedgerStore {
             changes,
             outcomes,
             due,
+            movements,
             commitment,
             transactions,
             ..
@@ -240,6 +241,7 @@ fn replay(genesis: &Genesis, peer: &LedgerStore, last: Height) -> LedgerStore {
             certificate,
             outcomes,
             due,
+            movements,
             commitment,
         };
         let changes = &changes;

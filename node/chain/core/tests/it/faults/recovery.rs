@@ -143,6 +143,7 @@ pub fn the_genesis_is_enough(scene: &Scene, nodes: &[NodeId]) {
             changes,
             outcomes,
             due,
+            movements,
             commitment,
             transactions,
             ..
@@ -152,6 +153,7 @@ pub fn the_genesis_is_enough(scene: &Scene, nodes: &[NodeId]) {
             certificate,
             outcomes,
             due,
+            movements,
             commitment,
         };
         let changes = &changes;

@@ -44,6 +44,7 @@ impl History {
             changes,
             outcomes,
             due,
+            movements,
             commitment,
             transactions,
             ..
@@ -67,6 +68,7 @@ impl History {
             certificate,
             outcomes,
             due,
+            movements,
             commitment,
         };
         self.store

@@ -147,6 +147,7 @@ impl Follower {
                 certificate,
                 outcomes: execution.outcomes,
                 due: execution.due,
+                movements: execution.movements,
                 commitment,
             };
             let changes = execution.changes;

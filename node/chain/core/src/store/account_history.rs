@@ -1,0 +1,231 @@
+//! The history of an account: its transactions, and every movement of its money.
+//!
+//! A node may lack blocks, because it has pruned them or a snapshot has skipped them. Each
+//! [`Movement`] has the balance before and after it, so the reader sees where movements are missing,
+//! and inserts a row with their net amount. The rows therefore always add up to the balance.
+
+use std::sync::Arc;
+
+use borsh::{BorshDeserialize, BorshSerialize};
+use mesh30k_consensus::storage::{ScanLimit, StoreError, Table};
+use mesh30k_ledger::codec::decode;
+use mesh30k_ledger::movement::{Movement, Reason, Step};
+use mesh30k_ledger::outcome::Outcome;
+use mesh30k_ledger::query;
+use mesh30k_ledger::state::StateError;
+use mesh30k_ledger::transaction::SignedTransaction;
+use mesh30k_ledger::types::{AccountId, Height, Uftns};
+
+use super::carbon::bad_state;
+use super::index::{ACCOUNT_PREFIX, AUTOMATIC_PREFIX, history_key, history_place};
+use super::{LedgerStore, SKIPPED_KEY, StoredBlock, corrupt, prefixed};
+
+/// A transaction with its outcome.
+type Executed = (SignedTransaction, Outcome);
+
+/// A page of an account's history.
+#[derive(Debug)]
+pub struct AccountHistory {
+    /// Newest first.
+    pub rows: Vec<AccountHistoryRow>,
+    /// The balance before the oldest of the listed movements.
+    pub opening_balance: Uftns,
+    /// Where the older rows continue, if there are any.
+    pub next: Option<HistoryCursor>,
+}
+
+/// A movement of money, or a transaction that moved none of the account's money.
+#[derive(Debug, PartialEq, Eq)]
+pub struct AccountHistoryRow {
+    /// `None` for [`Reason::MissingBlocks`].
+    pub height: Option<Height>,
+    /// `None` unless a transaction caused the row.
+    pub transaction: Option<Arc<Executed>>,
+    /// `None` if no money moved.
+    pub reason: Option<Reason>,
+    /// The change of the balance, in uFTNS.
+    pub amount: i128,
+    /// The balance afterwards. `None` if no money moved.
+    pub balance: Option<Uftns>,
+}
+
+/// The newest step of a page, and the balance to which the page adds up.
+#[derive(Clone, Copy, Debug, BorshSerialize, BorshDeserialize)]
+pub struct HistoryCursor {
+    height: Height,
+    step: Step,
+    balance: Uftns,
+}
+
+impl AccountHistory {
+    /// Appends the rows of the next older step.
+    fn add_step(
+        &mut self,
+        account: &AccountId,
+        height: Height,
+        transaction: Option<Executed>,
+        mut movements: Vec<Movement>,
+    ) {
+        let transaction = transaction.map(Arc::new);
+        movements.retain(|movement| movement.account == *account);
+        if movements.is_empty() && transaction.is_some() {
+            self.rows.push(AccountHistoryRow {
+                height: Some(height),
+                transaction,
+                reason: None,
+                amount: 0,
+                balance: None,
+            });
+            return;
+        }
+
+        for movement in movements.iter().rev() {
+            if movement.after != self.opening_balance {
+                self.rows.push(AccountHistoryRow {
+                    height: None,
+                    transaction: None,
+                    reason: Some(Reason::MissingBlocks),
+                    amount: change(movement.after, self.opening_balance),
+                    balance: Some(self.opening_balance),
+                });
+            }
+            self.rows.push(AccountHistoryRow {
+                height: Some(height),
+                transaction: transaction.clone(),
+                reason: Some(movement.reason),
+                amount: change(movement.before, movement.after),
+                balance: Some(movement.after),
+            });
+            self.opening_balance = movement.before;
+        }
+    }
+}
+
+impl LedgerStore {
+    /// Returns a page of an account's history, starting at `cursor` or at the last final block. The
+    /// page ends with the step that brings it to `limit` rows. Blocks may be committed and pruned
+    /// meanwhile.
+    pub fn account_history(
+        &self,
+        account: &AccountId,
+        cursor: Option<HistoryCursor>,
+        limit: usize,
+    ) -> Result<AccountHistory, StoreError> {
+        let from = match cursor {
+            Some(cursor) => cursor,
+            None => self.newest_cursor(account)?,
+        };
+        let mut places = Vec::new();
+        for prefix in [ACCOUNT_PREFIX, AUTOMATIC_PREFIX] {
+            let newest = (from.height, from.step);
+            places.extend(self.places(prefix, account, newest, limit.saturating_add(1))?);
+        }
+        places.sort_unstable();
+
+        let mut page = AccountHistory {
+            rows: Vec::new(),
+            opening_balance: from.balance,
+            next: None,
+        };
+        let mut block: Option<StoredBlock> = None;
+        for (steps, (height, step)) in places.into_iter().rev().enumerate() {
+            // A step that was pruned meanwhile has no row, but the scans cover only `limit` steps.
+            if page.rows.len().max(steps) >= limit {
+                page.next = Some(HistoryCursor {
+                    height,
+                    step,
+                    balance: page.opening_balance,
+                });
+                break;
+            }
+            if block.as_ref().map(|stored| stored.block.header.height) != Some(height) {
+                block = self.block(height)?;
+            }
+            let (transaction, movements) = match &block {
+                Some(stored) => (
+                    executed_at(stored, step),
+                    stored.movements_at(step).to_vec(),
+                ),
+                None => {
+                    let (receipt, movements) = self.kept_step(height, step)?;
+                    (receipt.map(|it| (it.transaction, it.outcome)), movements)
+                }
+            };
+            page.add_step(account, height, transaction, movements);
+        }
+        Ok(page)
+    }
+
+    /// Returns the positions of the last `limit` transactions in an account's history, newest
+    /// first.
+    pub fn history(
+        &self,
+        account: &AccountId,
+        limit: usize,
+    ) -> Result<Vec<(Height, usize)>, StoreError> {
+        let newest = (Height(u64::MAX), Step::END);
+        let places = self.places(ACCOUNT_PREFIX, account, newest, limit)?;
+        Ok(places
+            .into_iter()
+            .filter_map(|(height, step)| Some((height, step.transaction()?)))
+            .collect())
+    }
+
+    /// Returns the height from which this node has every block. It is 1 if none was pruned or
+    /// skipped.
+    pub fn complete_from(&self) -> Result<Height, StoreError> {
+        Ok(self.skipped_until()?.next().max(self.pruned_below()?))
+    }
+
+    /// Returns the height of the last state that this node installed without its blocks, or 0.
+    pub(super) fn skipped_until(&self) -> Result<Height, StoreError> {
+        let Some(bytes) = self.kv.get(Table::Blocks, SKIPPED_KEY)? else {
+            return Ok(Height(0));
+        };
+        decode(&bytes, 64).map_err(|error| corrupt("the last skipped height", &error))
+    }
+
+    fn newest_cursor(&self, account: &AccountId) -> Result<HistoryCursor, StoreError> {
+        let cursor = self.read(|state| {
+            Ok::<_, StateError>(HistoryCursor {
+                height: query::tip(state)?.height,
+                step: Step::END,
+                balance: query::account(state, account)?.unwrap_or_default().balance,
+            })
+        });
+        cursor.map_err(bad_state)
+    }
+
+    /// Lists an account's entries in one index, from a step backwards.
+    fn places(
+        &self,
+        prefix: u8,
+        account: &AccountId,
+        (height, step): (Height, Step),
+        limit: usize,
+    ) -> Result<Vec<(Height, Step)>, StoreError> {
+        let found = self.kv.scan_prefix(
+            Table::Blocks,
+            &prefixed(prefix, &account.0),
+            &history_key(prefix, account, height, step),
+            ScanLimit {
+                entries: limit,
+                bytes: usize::MAX,
+            },
+        )?;
+        Ok(found
+            .iter()
+            .filter_map(|(key, _)| history_place(key))
+            .collect())
+    }
+}
+
+fn executed_at(stored: &StoredBlock, step: Step) -> Option<Executed> {
+    let index = step.transaction()?;
+    let signed = stored.block.transactions.get(index)?;
+    Some((signed.clone(), stored.outcomes.get(index)?.clone()))
+}
+
+fn change(before: Uftns, after: Uftns) -> i128 {
+    i128::from(after.0) - i128::from(before.0)
+}
