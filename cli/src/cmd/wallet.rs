@@ -2,6 +2,7 @@
 
 mod batch;
 mod faucet;
+mod history;
 mod key;
 mod proof;
 mod rewards;
@@ -12,23 +13,25 @@ use std::path::PathBuf;
 
 use anyhow::{Result, bail};
 use clap::{Args, Subcommand};
-use mesh30k_api::accounts::Limit;
+use mesh30k_api::accounts::AccountRow;
 use mesh30k_api::routes;
-use mesh30k_api::transactions::{HistoryRow, PaymentRow, TransactionRow};
+use mesh30k_api::transactions::TransactionRow;
 use mesh30k_ledger::operation::{Operation, Transfer};
 use mesh30k_ledger::parameters::Parameter;
+use mesh30k_ledger::query::Funds;
 use mesh30k_ledger::state_fee::ACCOUNT_BYTES;
-use mesh30k_ledger::types::{AccountId, SpanMs, TxId, Uftns};
+use mesh30k_ledger::types::{TxId, Uftns};
+use serde::Serialize;
 
 use crate::exit::UsageError;
-use crate::output::{note, or_dash};
+use crate::output::or_dash;
 use crate::render::Output;
-use crate::session::{NODE_KEY, Names, Session};
+use crate::session::{NODE_KEY, Session};
 
 /// Check your balance, pay, get free FTNS, and manage keys and stake.
 #[derive(Subcommand)]
 pub(crate) enum Wallet {
-    /// Show an account's balance.
+    /// Show an account's balance, and what is locked or owed.
     #[command(after_help = "Examples:\n  mesh30k wallet balance\n  mesh30k wallet balance alice")]
     Balance {
         /// An address (ftns1...), node:N, a key name or a member name.
@@ -47,13 +50,13 @@ pub(crate) enum Wallet {
         mesh30k wallet send 12.5 bob --memo lunch\n  \
         mesh30k wallet send --batch wages.csv --key alice --dry-run")]
     Send(SendArgs),
-    /// List an account's recent transactions.
+    /// List an account's transactions and every movement of its money, newest first.
     #[command(after_help = "Example: mesh30k wallet history alice --limit 5")]
     History {
         /// An address (ftns1...), node:N, a key name or a member name.
         #[arg(default_value = NODE_KEY)]
         account: String,
-        /// Maximum number of rows.
+        /// Number of rows. The last transaction is listed completely.
         #[arg(long, short = 'n', value_name = "N", default_value_t = 20)]
         limit: usize,
     },
@@ -122,7 +125,7 @@ impl Wallet {
             Self::Balance { account } => balance(session, &account),
             Self::Rewards { account } => rewards::show(session, &account),
             Self::Send(args) => args.run(session),
-            Self::History { account, limit } => history(session, &account, limit),
+            Self::History { account, limit } => history::show(session, &account, limit),
             Self::Show { id } => show(session, id),
             Self::Receipt { id } => {
                 let receipt = session.client()?.receipt(&id)?;
@@ -167,28 +170,58 @@ impl SendArgs {
     }
 }
 
+/// The result of `wallet balance`.
+#[derive(Serialize)]
+struct Balance<'a> {
+    #[serde(flatten)]
+    row: &'a AccountRow,
+    #[serde(flatten)]
+    funds: Funds,
+}
+
 fn balance(session: &Session, account: &str) -> Result<Output> {
     let account = session.account(account)?;
-    let row = session.client()?.account(&account)?;
-    let mut out = Output::new(&row);
+    let client = session.client()?;
+    let row = client.account(&account)?;
+    let funds = client.call(routes::ACCOUNT_FUNDS.at(&account))?;
+
+    let mut out = Output::new(&Balance { row: &row, funds });
     out.line(format!(
         "{}  {}  (final, block {})",
         row.account, row.balance_uftns, row.height
     ));
-    if !row.staked_uftns.is_zero() {
-        out.line(format!("and {} staked", row.staked_uftns));
+    for (amount, what) in [
+        (row.staked_uftns, "staked"),
+        (funds.escrows_uftns, "locked in escrows"),
+        (funds.deposits_uftns, "locked as deposits of proposals"),
+        (
+            funds.locked_payments_uftns,
+            "locked in payments that it owes to hosts",
+        ),
+        (
+            row.locked_earnings_uftns,
+            "of locked earnings, which become available after about an hour",
+        ),
+        (
+            funds.instalments_uftns,
+            "of grants, to be paid in instalments",
+        ),
+        (
+            funds.awards_uftns,
+            "of awards, to be paid after their timelock",
+        ),
+        (
+            funds.dividends_uftns,
+            "of dividends, to be paid with its next transaction",
+        ),
+        (row.grant_uftns, "of a starter grant, for fees only"),
+    ] {
+        if !amount.is_zero() {
+            out.line(format!("and {amount} {what}"));
+        }
     }
-    if !row.grant_uftns.is_zero() {
-        out.line(format!(
-            "and a starter grant of {}, for fees only",
-            row.grant_uftns
-        ));
-    }
-    if !row.locked_earnings_uftns.is_zero() {
-        out.line(format!(
-            "and {} of locked earnings, which become available after about an hour",
-            row.locked_earnings_uftns
-        ));
+    if funds.is_partial {
+        out.note("The ledger has too many open payments to search, so more may be locked or owed.");
     }
     Ok(out)
 }
@@ -227,74 +260,6 @@ fn explain_fee(session: &Session, row: &TransactionRow, out: &mut Output) {
             "The fee was {fee}. Each recipient that had no account costs a state fee of at least \
              {price}."
         ));
-    }
-}
-
-fn history(session: &Session, account: &str, limit: usize) -> Result<Output> {
-    let account = session.account(account)?;
-    let client = session.client()?;
-    let rows = client.call(
-        routes::ACCOUNT_HISTORY
-            .at(&account)
-            .query(&Limit { limit: Some(limit) }),
-    )?;
-    let status = client.status()?;
-    if let Some(retention_ms) = status.retention_ms
-        && status.final_time.since_ms(client.genesis()?.time) > retention_ms
-    {
-        note(format_args!(
-            "This node has pruned blocks older than {}, so older transactions may be missing. To \
-             list them, use --api with an archive node, if the network has one.",
-            SpanMs(retention_ms)
-        ));
-    }
-    let mut out = Output::new(&rows);
-    let names = session.names();
-    let cells = rows.into_iter().map(|row| {
-        let what = describe_transaction(&row, &account, &names);
-        let HistoryRow {
-            transaction:
-                TransactionRow {
-                    id,
-                    height,
-                    fee_uftns,
-                    ..
-                },
-            payment,
-            ..
-        } = row;
-        vec![
-            or_dash(height),
-            what,
-            payment.map(|payment| payment.memo).unwrap_or_default(),
-            or_dash(fee_uftns),
-            id.to_string(),
-        ]
-    });
-    out.table(
-        &["block", "what", "memo", "fee", "transaction"],
-        &[0, 3],
-        cells.collect(),
-    );
-    Ok(out)
-}
-
-/// Describes a transaction from the point of view of `account`.
-fn describe_transaction(row: &HistoryRow, account: &AccountId, names: &Names) -> String {
-    match &row.payment {
-        Some(PaymentRow {
-            to, amount_uftns, ..
-        }) if row.transaction.succeeded == Some(true) => {
-            if row.account == *account {
-                match to {
-                    Some(to) => format!("paid {amount_uftns} to {}", names.of(to)),
-                    None => format!("paid {amount_uftns} to several"),
-                }
-            } else {
-                format!("received {amount_uftns} from {}", names.of(&row.account))
-            }
-        }
-        _ => row.transaction.outcome.clone().unwrap_or_default(),
     }
 }
 

@@ -1,10 +1,16 @@
-//! `/v1/accounts`: an account's balance and keys.
+//! `/v1/accounts`: an account's balance, history and keys.
 
 use mesh30k_ledger::key_policy::KeyPolicy;
 use mesh30k_ledger::keys::PublicKey;
+use mesh30k_ledger::movement::Reason;
 use mesh30k_ledger::types::{AccountId, Height, Uftns};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
+
+use crate::transactions::TransactionRow;
+
+/// Maximum `limit` of a page of an account's history.
+pub const HISTORY_LIMIT_MAX: usize = 200;
 
 /// Response of `GET /v1/accounts/{id}`.
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
@@ -45,6 +51,55 @@ pub struct KeysAnswer {
 /// Query parameters of `GET /v1/accounts/{id}/history`.
 #[derive(Debug, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
-pub struct Limit {
+pub struct HistoryQuery {
+    /// Number of rows, at most 200. A page has more if that completes a transaction.
     pub limit: Option<usize>,
+    /// The `next` of the previous page.
+    pub cursor: Option<String>,
+}
+
+/// Response of `GET /v1/accounts/{id}/history`. The opening balance and the amounts add up to the
+/// account's balance, or to the opening balance of the previous page.
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
+pub struct HistoryPage {
+    /// Newest first.
+    pub rows: Vec<HistoryRow>,
+    /// The balance before the oldest of the listed movements.
+    pub opening_balance_uftns: Uftns,
+    /// The node has every block from this height. Below it, rows may be missing.
+    pub complete_from: Height,
+    /// The `cursor` of the next page. Absent on the last page.
+    pub next: Option<String>,
+}
+
+/// A movement of an account's money, or a transaction of the account that moved none.
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
+pub struct HistoryRow {
+    /// Absent if the reason is `missing-blocks`.
+    pub height: Option<Height>,
+    /// Absent if no money moved.
+    pub reason: Option<Reason>,
+    /// The change of the spendable balance. Negative if money left it.
+    pub amount_uftns: i128,
+    /// The spendable balance afterwards. Absent if no money moved.
+    pub balance_uftns: Option<Uftns>,
+    /// Absent if the ledger moved the money by itself, for example to pay a grant.
+    pub transaction: Option<HistoryTransaction>,
+}
+
+/// The transaction that caused a row of a history.
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
+pub struct HistoryTransaction {
+    #[serde(flatten)]
+    pub result: TransactionRow,
+    /// The signing account.
+    pub account: AccountId,
+    /// The nonce of the signing account that the transaction used.
+    pub nonce: u64,
+    /// Name of the operation, such as `transfer`.
+    pub operation: String,
+    /// The recipient of a single transfer.
+    pub to: Option<AccountId>,
+    /// The memo of a single transfer. Otherwise empty.
+    pub memo: String,
 }

@@ -2,7 +2,7 @@
 
 use mesh30k_ledger::key_policy::KeyPolicy;
 use mesh30k_ledger::keys::PublicKey;
-use mesh30k_ledger::types::{AccountId, Hash, Height, Uftns};
+use mesh30k_ledger::types::{Hash, Height, Uftns};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
@@ -60,32 +60,6 @@ pub struct DryRunRow {
     pub rejection_code: Option<String>,
     /// The fee that would be paid.
     pub fee_uftns: Uftns,
-}
-
-/// One row of `GET /v1/accounts/{id}/history`: a transaction sent by the account, or a payment to
-/// it.
-#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
-pub struct HistoryRow {
-    #[serde(flatten)]
-    pub transaction: TransactionRow,
-    /// The signing account.
-    pub account: AccountId,
-    /// The nonce of the signing account that the transaction used.
-    pub nonce: u64,
-    /// Name of the operation, such as `transfer`.
-    pub operation: String,
-    /// Payment details, if the transaction is a payment.
-    pub payment: Option<PaymentRow>,
-}
-
-/// A payment from the point of view of one account.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-pub struct PaymentRow {
-    /// The recipient. Absent if the account pays several recipients.
-    pub to: Option<AccountId>,
-    /// Total amount that the account sends or receives.
-    pub amount_uftns: Uftns,
-    pub memo: String,
 }
 
 /// Request body of `POST /v1/transactions/batch`. A batch has the same limit on its number of

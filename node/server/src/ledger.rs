@@ -2,17 +2,18 @@
 
 use axum::Json;
 use axum::extract::State;
-use mesh30k_api::accounts::{AccountRow, KeysAnswer, Limit};
+use mesh30k_api::accounts::{AccountRow, HISTORY_LIMIT_MAX, HistoryPage, HistoryQuery, KeysAnswer};
 use mesh30k_api::blocks::{BlockName, BlockRow};
-use mesh30k_api::transactions::{
-    BatchAnswer, BatchBody, HexBody, HistoryRow, RefusedRow, TransactionRow,
-};
+use mesh30k_api::transactions::{BatchAnswer, BatchBody, HexBody, RefusedRow, TransactionRow};
 use mesh30k_api::wait::Wait;
-use mesh30k_chain::{EvidenceRow, LedgerHandle, MempoolError, SubmitError, TxStatus};
+use mesh30k_chain::{
+    EvidenceRow, HistoryCursor, LedgerHandle, MempoolError, SubmitError, TxStatus,
+};
 use mesh30k_consensus::storage::StoreError;
 use mesh30k_ledger::block::MAX_TRANSACTIONS;
+use mesh30k_ledger::codec::{decode, encode};
 use mesh30k_ledger::genesis::Genesis;
-use mesh30k_ledger::query;
+use mesh30k_ledger::query::{self, Funds};
 use mesh30k_ledger::receipt::Receipt;
 use mesh30k_ledger::rejection::HOW_TO_GET_FUNDS;
 use mesh30k_ledger::transaction::SignedTransaction;
@@ -23,14 +24,14 @@ use mesh30k_tasks::gate;
 use super::extract::{Body, Params, Segment, unhex};
 use super::problem::{ApiError, sentence};
 use super::routes::Submitted;
-use super::rows::{payment_row, transaction_row};
+use super::rows::{history_row, transaction_row};
 use super::shares::Share;
 use super::state::ApiState;
 
 /// Default number of history rows.
 const HISTORY_ROWS: usize = 20;
-/// Maximum number of history rows.
-const HISTORY_ROWS_MAX: usize = 200;
+/// Maximum number of records of each kind that a search for an account's funds reads.
+const FUNDS_RECORDS_MAX: usize = 50_000;
 /// Where to get a pruned block.
 const ASK_ARCHIVE: &str = "ask an archive node, if the network has one";
 
@@ -274,35 +275,49 @@ fn no_account(id: &AccountId, height: Height) -> ApiError {
     ))
 }
 
+pub(super) async fn funds(
+    State(state): State<ApiState>,
+    Segment(id): Segment<AccountId>,
+) -> Result<Json<Funds>, ApiError> {
+    let store = state.ledger().reader().store().clone();
+    // A consistent view would let any client delay the next block for as long as the search takes.
+    let funds = blocking(move || query::funds(&store, &id, FUNDS_RECORDS_MAX)).await?;
+    Ok(Json(funds.map_err(|error| ApiError::internal(&error))?))
+}
+
 pub(super) async fn history(
     State(state): State<ApiState>,
     Segment(id): Segment<AccountId>,
-    Params(limit): Params<Limit>,
-) -> Result<Json<Vec<HistoryRow>>, ApiError> {
-    let limit = limit.limit.unwrap_or(HISTORY_ROWS).min(HISTORY_ROWS_MAX);
+    Params(wanted): Params<HistoryQuery>,
+) -> Result<Json<HistoryPage>, ApiError> {
+    let limit = wanted.limit.unwrap_or(HISTORY_ROWS).min(HISTORY_LIMIT_MAX);
+    let cursor = wanted.cursor.as_deref().map(read_cursor).transpose()?;
     let ledger = state.ledger().clone();
-    let rows = blocking(move || history_rows(&ledger, &id, limit)).await?;
-    Ok(Json(rows.map_err(|error| ApiError::internal(&error))?))
+    let page = blocking(move || history_page(&ledger, &id, cursor, limit)).await?;
+    Ok(Json(page.map_err(|error| ApiError::internal(&error))?))
 }
 
-fn history_rows(
+fn read_cursor(text: &str) -> Result<HistoryCursor, ApiError> {
+    let bytes = unhex("cursor", text)?;
+    decode(&bytes, bytes.len())
+        .map_err(|_| ApiError::bad_request("`cursor` must be the `next` of the previous page"))
+}
+
+fn history_page(
     ledger: &LedgerHandle,
     account: &AccountId,
+    cursor: Option<HistoryCursor>,
     limit: usize,
-) -> Result<Vec<HistoryRow>, StoreError> {
-    let mut rows = Vec::new();
-    for (height, index) in ledger.reader().store().history(account, limit)? {
-        if let Some((signed, outcome)) = ledger.reader().store().executed(height, index)? {
-            rows.push(HistoryRow {
-                transaction: transaction_row(signed.id(), TxStatus::Final(height, outcome)),
-                account: signed.tx.account,
-                nonce: signed.tx.nonce,
-                operation: signed.tx.op.name().to_owned(),
-                payment: payment_row(&signed.tx.op, &signed.tx.account, account),
-            });
-        }
-    }
-    Ok(rows)
+) -> Result<HistoryPage, StoreError> {
+    let store = ledger.reader().store();
+    let history = store.account_history(account, cursor, limit)?;
+    Ok(HistoryPage {
+        rows: history.rows.iter().map(history_row).collect(),
+        opening_balance_uftns: history.opening_balance,
+        // This is read last, because blocks may have been pruned meanwhile.
+        complete_from: store.complete_from()?,
+        next: history.next.map(|next| hex::encode(encode(&next))),
+    })
 }
 
 pub(super) async fn receipt(

@@ -1,10 +1,12 @@
-//! Converts transaction statuses and payments to API rows.
+//! Converts transaction statuses and the history of accounts to API rows.
 
-use mesh30k_api::transactions::{PaymentRow, TransactionRow};
-use mesh30k_chain::TxStatus;
-use mesh30k_ledger::operation::{BatchTransfer, Operation, Transfer};
+use mesh30k_api::accounts::{HistoryRow, HistoryTransaction};
+use mesh30k_api::transactions::TransactionRow;
+use mesh30k_chain::{AccountHistoryRow, TxStatus};
+use mesh30k_ledger::operation::Operation;
 use mesh30k_ledger::outcome::Outcome;
-use mesh30k_ledger::types::{AccountId, Height, TxId, Uftns};
+use mesh30k_ledger::transaction::SignedTransaction;
+use mesh30k_ledger::types::{Height, TxId};
 
 /// Builds the API row for a transaction's current status.
 pub(super) fn transaction_row(id: TxId, status: TxStatus) -> TransactionRow {
@@ -35,32 +37,35 @@ pub(super) fn transaction_row(id: TxId, status: TxStatus) -> TransactionRow {
     }
 }
 
-/// Returns the payment in `op` from the point of view of `account`, or `None` if `op` is not a
-/// payment.
-pub(super) fn payment_row(
-    op: &Operation,
-    signer: &AccountId,
-    account: &AccountId,
-) -> Option<PaymentRow> {
-    match op {
-        Operation::Transfer(Transfer { to, amount, memo }) => Some(PaymentRow {
-            to: Some(*to),
-            amount_uftns: *amount,
-            memo: memo.clone(),
-        }),
-        Operation::BatchTransfer(BatchTransfer { transfers }) => {
-            let is_payer = signer == account;
-            let own = transfers
-                .iter()
-                .filter(|item| is_payer || item.to == *account);
-            let amount = own.fold(0_u64, |sum, item| sum.saturating_add(item.amount.0));
-            Some(PaymentRow {
-                to: (!is_payer).then_some(*account),
-                amount_uftns: Uftns(amount),
-                memo: String::new(),
-            })
-        }
-        _ => None,
+/// Builds the API row for a row of an account's history.
+pub(super) fn history_row(row: &AccountHistoryRow) -> HistoryRow {
+    let transaction = row.transaction.as_deref().zip(row.height);
+    HistoryRow {
+        height: row.height,
+        reason: row.reason,
+        amount_uftns: row.amount,
+        balance_uftns: row.balance,
+        transaction: transaction
+            .map(|((signed, outcome), height)| history_transaction(signed, outcome, height)),
+    }
+}
+
+fn history_transaction(
+    signed: &SignedTransaction,
+    outcome: &Outcome,
+    height: Height,
+) -> HistoryTransaction {
+    let (to, memo) = match &signed.tx.op {
+        Operation::Transfer(transfer) => (Some(transfer.to), transfer.memo.clone()),
+        _ => (None, String::new()),
+    };
+    HistoryTransaction {
+        result: transaction_row(signed.id(), TxStatus::Final(height, outcome.clone())),
+        account: signed.tx.account,
+        nonce: signed.tx.nonce,
+        operation: signed.tx.op.name().to_owned(),
+        to,
+        memo,
     }
 }
 
@@ -74,9 +79,9 @@ fn created(outcome: &Outcome) -> Vec<String> {
 
 #[cfg(test)]
 mod tests {
-    use mesh30k_ledger::operation::{Effect, Proposed, TransferItem};
+    use mesh30k_ledger::operation::{Effect, Proposed};
     use mesh30k_ledger::rejection::Rejection;
-    use mesh30k_ledger::types::{Hash, ProposalId, TimeMs, Track};
+    use mesh30k_ledger::types::{Hash, ProposalId, TimeMs, Track, Uftns};
 
     use super::*;
 
@@ -108,42 +113,5 @@ mod tests {
         );
         assert_eq!(row.outcome, Some(Rejection::ZeroAmount.to_string()));
         assert_eq!(row.rejection_code.as_deref(), Some("zero_amount"));
-    }
-
-    #[test]
-    fn payment_row_shows_each_accounts_own_side() {
-        let [payer, bob, carol] = [1, 2, 3].map(|byte| AccountId([byte; 20]));
-        let lunch = Operation::Transfer(Transfer {
-            to: bob,
-            amount: Uftns(5),
-            memo: "lunch".into(),
-        });
-        let seen = PaymentRow {
-            to: Some(bob),
-            amount_uftns: Uftns(5),
-            memo: "lunch".to_owned(),
-        };
-        assert_eq!(
-            [payer, bob].map(|account| payment_row(&lunch, &payer, &account)),
-            [Some(seen.clone()), Some(seen)]
-        );
-        let item = |to, amount| TransferItem {
-            to,
-            amount: Uftns(amount),
-        };
-        let wages = Operation::BatchTransfer(BatchTransfer {
-            transfers: vec![item(bob, 1), item(carol, 2), item(bob, 4)],
-        });
-        let row = |to, amount| {
-            Some(PaymentRow {
-                to,
-                amount_uftns: Uftns(amount),
-                memo: String::new(),
-            })
-        };
-        assert_eq!(
-            [payer, bob].map(|account| payment_row(&wages, &payer, &account)),
-            [row(None, 7), row(Some(bob), 5)]
-        );
     }
 }

@@ -132,6 +132,7 @@ fn ledger_routes() -> Routes {
         .route(routes::SIMULATE_TRANSACTION, dry_run::simulate)
         .route(routes::TRANSACTION, ledger::transaction)
         .route(routes::ACCOUNT, ledger::account)
+        .route(routes::ACCOUNT_FUNDS, ledger::funds)
         .route(routes::ACCOUNT_HISTORY, ledger::history)
         .route(routes::ACCOUNT_KEYS, ledger::keys)
         .route(routes::ACCOUNT_REWARDS, rewards::account_rewards)

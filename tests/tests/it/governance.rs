@@ -59,6 +59,26 @@ fn treasury_payment(shell: &Shell) {
     assert!(unwrapped(&needed.stdout).contains("2 “Security audit”"));
 }
 
+fn history_shows_the_grant(shell: &Shell) {
+    let text = unwrapped(&shell.run_ok("wallet history bob"));
+    let mut rows = text.split("+500.000000 FTNS ").skip(1);
+    assert!(
+        rows.any(|row| row.split(' ').nth(2) == Some("grant")),
+        "{text}"
+    );
+
+    let history = json(shell, "wallet history bob --limit 1000");
+    let rows = history["rows"].as_array().unwrap();
+    let moved: i64 = rows
+        .iter()
+        .map(|row| row["amount_uftns"].as_i64().unwrap())
+        .sum();
+    assert_eq!(
+        json(shell, "wallet balance bob")["balance_uftns"],
+        history["opening_balance_uftns"].as_i64().unwrap() + moved
+    );
+}
+
 fn failing_proposals_cost_nothing(shell: &Shell) {
     let nonce = || {
         json(shell, "wallet balance carol")["next_nonce"]
@@ -137,6 +157,7 @@ fn guide_works_for_a_new_operator() {
     .stdout;
     assert!(operators.contains("carol"));
     assert_eq!(json(&shell, "gov show 2")["status"], "Executed");
+    history_shows_the_grant(&shell);
     assert_eq!(
         json(&shell, "gov info constitution")["treasury_allowance_uftns"],
         500_000_000

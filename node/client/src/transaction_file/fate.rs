@@ -2,16 +2,13 @@
 
 use std::fmt;
 
-use mesh30k_api::accounts::Limit;
+use mesh30k_api::accounts::{HISTORY_LIMIT_MAX, HistoryQuery};
 use mesh30k_api::routes;
 use mesh30k_ledger::operation::Operation;
 use mesh30k_ledger::types::{Height, TimeMs, TxId};
 
 use super::{FileError, TransactionFile};
 use crate::{ApiClient, ClientError};
-
-/// Number of history rows to search for the transaction that used a nonce. The API returns no more.
-const HISTORY_ROWS: usize = 200;
 
 /// The state of a file's transaction.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -159,16 +156,19 @@ impl TransactionFile {
     /// Finds the transaction that used or skipped this one's nonce.
     fn fate_of_nonce(&self, client: &ApiClient) -> Result<Fate, FileError> {
         let tx = self.transaction();
-        let query = Limit {
-            limit: Some(HISTORY_ROWS),
+        let query = HistoryQuery {
+            limit: Some(HISTORY_LIMIT_MAX),
+            cursor: None,
         };
-        let rows = client.call(routes::ACCOUNT_HISTORY.at(&tx.account).query(&query))?;
-        let users = rows
+        let page = client.call(routes::ACCOUNT_HISTORY.at(&tx.account).query(&query))?;
+        let users = page
+            .rows
             .into_iter()
+            .filter_map(|row| row.transaction)
             .filter(|row| row.account == tx.account)
             .filter(|row| row.nonce == tx.nonce || tx.op.needs_operators() && row.nonce > tx.nonce);
         let first = users
-            .filter_map(|row| Some((row.transaction.height?, row.transaction.id, row.operation)))
+            .filter_map(|row| Some((row.result.height?, row.result.id, row.operation)))
             .min();
         let Some((height, by, operation)) = first else {
             return Ok(Fate::NonceUsed);

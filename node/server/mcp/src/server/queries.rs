@@ -122,8 +122,7 @@ impl Tool for Resources {
 #[derive(Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub(super) struct Balance {
-    /// Show the balance of this account (`ftns1...`) instead, and its earnings that the ledger
-    /// still holds.
+    /// Show the balance of this account (`ftns1...`) instead, and what it has locked or is owed.
     #[schemars(with = "Option<String>")]
     account: Option<AccountId>,
 }
@@ -136,9 +135,14 @@ impl Tool for Balance {
             return Ok(json!(node.call(routes::BUDGET).await?));
         };
         let row: AccountRow = node.call(routes::ACCOUNT.at(&account)).await?;
-        Ok(
-            json!({ "account": account, "balance_uftns": row.balance_uftns, "locked_earnings_uftns": row.locked_earnings_uftns }),
-        )
+        let funds = node.call(routes::ACCOUNT_FUNDS.at(&account)).await?;
+        Ok(json!({
+            "account": account,
+            "balance_uftns": row.balance_uftns,
+            "staked_uftns": row.staked_uftns,
+            "locked_earnings_uftns": row.locked_earnings_uftns,
+            "funds": funds,
+        }))
     }
 }
 
