@@ -202,7 +202,7 @@ const PATHS: [(&str, Option<Router>); 3] = [
 ];
 
 #[test]
-#[ignore = "checks timings for 25 minutes: make soak"]
+#[ignore = "checks timings for 20 minutes: make soak"]
 fn files_keep_up_with_tcp() {
     let mut shares = Vec::new();
     for (name, router) in PATHS {
@@ -221,16 +221,23 @@ fn files_keep_up_with_tcp() {
     shares.push(mesh.beside_plain_tcp(|| {
         mesh.share_of_tcp("4 to 44 ms, beside other traffic", link(4, 40), 100)
     }));
-    let lossy = Link {
-        loss_percent: 1,
-        ..JITTERY
-    };
-    shares.push(Downloads::start(None).share_of_tcp("60 to 100 ms, 1 % loss", lossy, 10));
 
     assert!(
         shares.iter().all(|share| *share >= SHARE_OF_TCP_MIN),
         "{shares:.2?}"
     );
+}
+
+#[test]
+#[ignore = "checks timings for 6 minutes: make soak"]
+fn files_keep_up_with_tcp_despite_loss() {
+    let lossy = Link {
+        loss_percent: 1,
+        ..JITTERY
+    };
+    let share = Downloads::start(None).share_of_tcp("60 to 100 ms, 1 % loss", lossy, 10);
+
+    assert!(share >= SHARE_OF_TCP_MIN, "{share:.2}");
 }
 
 #[test]
