@@ -49,6 +49,8 @@ const WARNING_INTERVAL_MS: u64 = 30_000;
 const GREETING_WAIT: Duration = Duration::from_secs(10);
 /// How long the rest of a request's headers may take.
 const HEAD_WAIT: Duration = Duration::from_secs(30);
+/// A client that is silent for this long after a short token does not speak HTTP.
+const TOKEN_WAIT: Duration = Duration::from_millis(200);
 const STATUS_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Arguments of `task forward`.
@@ -314,8 +316,15 @@ async fn inspect(
             if let Some(verdict) = browser::judge(start, entrance) {
                 return verdict;
             }
-            let Ok(Ok(1..)) = timeout_at(deadline, head.read_buf(start)).await else {
-                return Verdict::Refuse("its HTTP request stayed incomplete".to_owned());
+
+            let (until, verdict) = if browser::is_short_token(start) {
+                (deadline.min(Instant::now() + TOKEN_WAIT), Verdict::Carry)
+            } else {
+                let reason = "its HTTP request stayed incomplete".to_owned();
+                (deadline, Verdict::Refuse(reason))
+            };
+            let Ok(Ok(1..)) = timeout_at(until, head.read_buf(start)).await else {
+                return verdict;
             };
         }
     };
@@ -355,6 +364,21 @@ fn check_user(client_uid: io::Result<Option<u32>>) -> Result<()> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[tokio::test]
+    async fn client_that_waits_after_a_short_token_is_carried() {
+        let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let address = listener.local_addr().unwrap();
+        let mut client = TcpStream::connect(address).await.unwrap();
+        let (mut socket, _) = listener.accept().await.unwrap();
+        let silent_tunnel = TcpStream::connect(address).await.unwrap();
+        client.write_all(b"PING").await.unwrap();
+
+        let mut start = Vec::new();
+        let verdict = inspect(&mut socket, &mut start, &silent_tunnel, Entrance::Own).await;
+        assert_eq!(verdict, Verdict::Carry);
+        assert_eq!(start, b"PING");
+    }
 
     #[test]
     fn mapping_round_trips_through_the_hint() {

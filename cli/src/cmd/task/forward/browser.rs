@@ -5,6 +5,8 @@ use std::net::{IpAddr, SocketAddr};
 
 /// A request whose head is longer is refused.
 pub(super) const HEAD_BYTES_MAX: usize = 32 << 10;
+/// The longest first message of another protocol that may look like the method of a request.
+const TOKEN_BYTES_MAX: usize = 1 << 10;
 
 /// One of the two kinds of address at which a port is forwarded.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -28,24 +30,31 @@ pub(super) enum Verdict {
 /// Judges the first bytes that a client has sent. Returns `None` if it needs more of them.
 pub(super) fn judge(start: &[u8], entrance: Entrance) -> Option<Verdict> {
     let text = String::from_utf8_lossy(start);
-    let (line, rest) = text.split_once('\n').unwrap_or((&text, ""));
-    let is_other_protocol = text.contains('\n') && !line.ends_with(" HTTP/1.1\r");
-    let Some(target) = request_target(line).filter(|_| !is_other_protocol) else {
+    if !may_be_request(&text) {
         return Some(Verdict::Carry);
-    };
-
-    if let Some((headers, _)) = rest.split_once("\r\n\r\n") {
-        return Some(judge_request(target, headers, entrance));
     }
-    // A browser sends headers, and ends its lines with CRLF.
-    if rest.starts_with("\r\n") || rest.contains("\n\n") {
+
+    if let Some((head, _)) = text.split_once("\r\n\r\n") {
+        return Some(judge_request(head, entrance));
+    }
+    // A browser ends its lines with CRLF.
+    if text.contains("\n\n") {
         return Some(Verdict::Carry);
     }
     (start.len() >= HEAD_BYTES_MAX)
         .then(|| Verdict::Refuse(format!("its headers exceed {HEAD_BYTES_MAX} bytes")))
 }
 
-fn judge_request(target: &str, headers: &str, entrance: Entrance) -> Verdict {
+/// Returns whether bytes that [`judge`] has left open belong to another protocol if the client
+/// pauses after them. A browser never pauses so early in a request.
+pub(super) fn is_short_token(start: &[u8]) -> bool {
+    start.len() <= TOKEN_BYTES_MAX && !start.contains(&b'/')
+}
+
+fn judge_request(head: &str, entrance: Entrance) -> Verdict {
+    let (line, headers) = head.split_once('\n').unwrap_or((head, ""));
+    let target = line.split([' ', '\r']).nth(1).unwrap_or_default();
+
     // A page cannot remove the first header, and older browsers send only the second.
     let is_browser = header(headers, "sec-fetch-site").is_some()
         || header(headers, "user-agent").is_some_and(|agent| agent.starts_with("Mozilla/"));
@@ -69,11 +78,15 @@ fn judge_request(target: &str, headers: &str, entrance: Entrance) -> Verdict {
     }
 }
 
-/// Returns the path and the query of a line that starts like a request.
-fn request_target(line: &str) -> Option<&str> {
-    let (method, rest) = line.split_once(' ')?;
-    let is_request = method.bytes().all(|byte| byte.is_ascii_graphic()) && rest.starts_with('/');
-    rest.split([' ', '\r']).next().filter(|_| is_request)
+/// Returns whether `text` starts with a request line, or could once more of it has arrived.
+fn may_be_request(text: &str) -> bool {
+    let after_method = text.trim_start_matches(|letter: char| {
+        letter.is_ascii_alphanumeric() || "!#$%&'*+-.^_`|~".contains(letter)
+    });
+    match after_method.split_once('\n') {
+        Some((line, _)) => line.starts_with(" /") && line.ends_with(" HTTP/1.1\r"),
+        None => after_method.starts_with(" /") || " /".starts_with(after_method),
+    }
 }
 
 fn header<'a>(headers: &'a str, wanted: &str) -> Option<&'a str> {
@@ -137,18 +150,26 @@ mod tests {
 
     #[test]
     fn long_head_does_not_evade_the_check() {
-        let head = format!("GET /{}", "a".repeat(HEAD_BYTES_MAX));
-        assert_eq!(judge(&head.as_bytes()[..99], shared()), None);
-        assert!(matches!(
-            judge(head.as_bytes(), shared()),
-            Some(Verdict::Refuse(_))
-        ));
+        let method = "A".repeat(HEAD_BYTES_MAX - 1);
+        for head in [
+            format!("GET /{method}"),
+            format!("{method}A"),
+            format!("{method} "),
+        ] {
+            assert_eq!(judge(&head.as_bytes()[..99], shared()), None);
+            assert!(!is_short_token(&head.as_bytes()[..=TOKEN_BYTES_MAX]));
+            assert!(matches!(
+                judge(head.as_bytes(), shared()),
+                Some(Verdict::Refuse(_))
+            ));
+        }
     }
 
     #[test]
     fn other_clients_and_protocols_pass() {
         for start in [
-            "",
+            "{}",
+            "PING\r\n",
             "SSH-2.0-OpenSSH_9.2\r\n",
             "\x16\x03\x01 /",
             "GET /key\r\n",
