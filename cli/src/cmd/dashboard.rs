@@ -70,9 +70,20 @@ fn log_out(node: &ApiClient) -> Result<Output> {
              once it is ready.",
         ),
     }
-    if answer.revoked_plans > 0 {
-        let plans = count(answer.revoked_plans, "plan");
-        out.line(format!("revoked {plans} that a login had approved"));
+    for (verb, number, noun, cause) in [
+        ("cancelled", answer.plans.cancelled_runs, "run", "started"),
+        (
+            "stopped",
+            answer.plans.stopped_schedules,
+            "schedule",
+            "activated",
+        ),
+        ("revoked", answer.plans.revoked_plans, "plan", "approved"),
+    ] {
+        if number > 0 {
+            let counted = count(number, noun);
+            out.line(format!("{verb} {counted} that a login had {cause}"));
+        }
     }
     Ok(out)
 }

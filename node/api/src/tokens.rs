@@ -117,6 +117,17 @@ pub struct RevokeAnswer {
     /// Number of queued and running tasks that the revocation has cancelled. It is absent if the
     /// node has not loaded its tasks yet.
     pub cancelled_tasks: Option<usize>,
+    /// All zero for a token, which cannot start a plan.
+    pub plans: EndedPlans,
+}
+
+/// What the revocation of all logins has ended of the node's plans.
+#[derive(Clone, Copy, Debug, Default, Serialize, Deserialize, JsonSchema)]
+pub struct EndedPlans {
+    /// Number of active runs that a login or its schedule had started or resumed.
+    pub cancelled_runs: usize,
+    /// Number of schedules that a login had activated.
+    pub stopped_schedules: usize,
     /// Number of plans whose approval came from a revoked login, and is revoked too.
     pub revoked_plans: usize,
 }

@@ -5,7 +5,7 @@ use axum::extract::State;
 use axum::http::HeaderMap;
 use mesh30k_api::routes;
 use mesh30k_api::tokens::{
-    LoginAnswer, OwnerAnswer, RevokeAnswer, TokenAnswer, TokenRequest, TokenRow,
+    EndedPlans, LoginAnswer, OwnerAnswer, RevokeAnswer, TokenAnswer, TokenRequest, TokenRow,
 };
 use mesh30k_api::work::Accepted;
 use mesh30k_ledger::types::TimeMs;
@@ -72,7 +72,7 @@ async fn revoke(
     };
     Ok(Json(RevokeAnswer {
         cancelled_tasks,
-        revoked_plans: 0,
+        plans: EndedPlans::default(),
     }))
 }
 
@@ -85,16 +85,16 @@ async fn log_out_all(State(state): State<ApiState>) -> Answer<RevokeAnswer> {
     let Ok(member) = state.member() else {
         return Ok(Json(RevokeAnswer {
             cancelled_tasks: None,
-            revoked_plans: 0,
+            plans: EndedPlans::default(),
         }));
     };
 
     let cancelled_tasks = Some(member.tasks.cancel_of_logins().await?.len());
     // This holds the lock on approvals, so it must not wait at the gate.
-    let revoked_plans = gate::exempt(member.plans.revoke_approvals_of_logins()).await?;
+    let plans = gate::exempt(member.plans.revoke_logins()).await?;
     Ok(Json(RevokeAnswer {
         cancelled_tasks,
-        revoked_plans,
+        plans,
     }))
 }
 

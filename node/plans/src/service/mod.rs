@@ -16,6 +16,7 @@ use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
+use mesh30k_api::tokens::EndedPlans;
 use mesh30k_plans_core::api::{
     ApproveRequest, InputRow, PlanDetail, PlanRow, RunRow, RunState, Simulation,
 };
@@ -230,17 +231,51 @@ impl Plans {
         cancelled.and(revoked)
     }
 
-    /// Revokes the plans that a dashboard login has approved, and returns their number.
+    /// Ends the runs and schedules that dashboard logins have started, and revokes the plans that
+    /// they have approved. The owner's approvals stay.
     ///
     /// # Errors
     /// Fails if a change cannot be stored.
-    pub async fn revoke_approvals_of_logins(&self) -> Result<usize, PlanError> {
-        let mut records = self.blocking(|shared| shared.store.all()).await;
-        records.retain(|record| record.approver == Some(Caller::Login));
-        for record in &records {
-            self.revoke(record.definition.hash.to_string()).await?;
+    pub async fn revoke_logins(&self) -> Result<EndedPlans, PlanError> {
+        let mut ended = self.end_work_of_logins().await?;
+        for record in self.blocking(|shared| shared.store.all()).await {
+            if record.approver == Some(Caller::Login) {
+                self.revoke(record.definition.hash.to_string()).await?;
+                ended.revoked_plans += 1;
+            }
         }
-        Ok(records.len())
+        Ok(ended)
+    }
+
+    async fn end_work_of_logins(&self) -> Result<EndedPlans, PlanError> {
+        let _turn = self.0.scheduling.lock().await;
+        let _approvals = self.0.approvals.lock().await;
+        let mut ended = EndedPlans::default();
+        for record in self.blocking(|shared| shared.store.all()).await {
+            let stops_schedule =
+                record.timetable.is_some() && record.activator != Some(Caller::Owner);
+            if !stops_schedule && record.runs_of_logins.is_empty() {
+                continue;
+            }
+
+            for row in self.0.runs.list() {
+                if record.runs_of_logins.contains(&row.id) {
+                    self.end_revoked_run(&row).await?;
+                    ended.cancelled_runs += usize::from(is_active(&row));
+                }
+            }
+
+            let change = move |record: &mut Record| {
+                record.runs_of_logins.clear();
+                if stops_schedule {
+                    record.timetable = None;
+                }
+            };
+            self.blocking(move |shared| shared.store.update(record.definition.hash, change))
+                .await?;
+            ended.stopped_schedules += usize::from(stops_schedule);
+        }
+        Ok(ended)
     }
 
     /// A failed run stays, because a new approval lets the owner resume it.

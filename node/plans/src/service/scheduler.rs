@@ -64,13 +64,16 @@ impl Plans {
         caller: Caller,
     ) -> Result<RunRow, PlanError> {
         let row = run.row();
+        let RunRow { id, plan, .. } = row;
+        let attribute = move |shared: &Shared| shared.attribute_run(plan, id, caller);
         if is_active(&row) {
+            let _approvals = self.0.approvals.lock().await;
+            self.blocking(attribute).await?;
             return run.resume(request).await;
         }
         let _turn = self.0.scheduling.lock().await;
         let _approvals = self.0.approvals.lock().await;
         if row.state == RunState::Failed {
-            let plan = row.plan;
             self.blocking(move |shared| shared.check_not_revoked(plan, caller))
                 .await?;
         }
@@ -81,17 +84,19 @@ impl Plans {
                 "run {id} of the same schedule is {state}; wait for it to end, or cancel it"
             )));
         }
+        self.blocking(attribute).await?;
         run.resume(request).await
     }
 
     async fn handle(&self, record: &Record, due: Due) {
         let plan = record.definition.hash;
         let arguments = record.scheduled_arguments.clone();
+        let activator = record.activator.unwrap_or(Caller::Login);
         let (tick, problem) = match due {
             Due::Skip(tick) => (tick, Some("an earlier run had not ended".to_owned())),
             Due::Outdated(tick) => (tick, Some(OUTDATED_REASON.to_owned())),
             Due::Start(tick) => match self
-                .start_run(plan, run_id(plan, tick), arguments, Caller::Owner)
+                .start_run(plan, run_id(plan, tick), arguments, activator)
                 .await
             {
                 // The tick stays due, so a later poll tries again.

@@ -1,6 +1,6 @@
 //! The approval gate: every run starts here.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use mesh30k_ledger::types::{Hash, Uftns};
@@ -72,13 +72,18 @@ impl Plans {
             record.scheduled_arguments.clone()
         };
         let slot = self.slot(Caller::Owner).await?;
-        self.blocking(move |shared| {
+        let admitted = self.blocking(move |shared| {
             let _slot = slot;
-            shared.admit(hash, &arguments)?;
+            shared.admit(hash, &arguments).map(|_| arguments)
+        });
+        let arguments = admitted.await?;
+
+        let _approvals = self.0.approvals.lock().await;
+        self.blocking(move |shared| {
             shared.current_permission(hash)?;
             let timetable = Timetable::new(Schedule::parse(&schedule)?, now());
             Ok(StartAnswer {
-                plan: shared.row(&*shared.store.activate(hash, timetable, arguments)?),
+                plan: shared.row(&*shared.store.activate(hash, timetable, arguments, caller)?),
                 run: None,
             })
         })
@@ -100,6 +105,8 @@ impl Plans {
             .await?;
         let Permission { budget, why } = self
             .blocking(move |shared| shared.current_permission(hash))
+            .await?;
+        self.blocking(move |shared| shared.attribute_run(hash, id, caller))
             .await?;
         Ok(self.0.runs.start(id, plan, budget, why).await?.row())
     }
@@ -150,6 +157,26 @@ impl Shared {
     /// snapshot. Blocks.
     fn current_permission(&self, hash: Hash) -> Result<Permission, PlanError> {
         self.permission(&self.policy()?, &*self.store.get(hash)?)
+    }
+
+    /// Records a run that a login is about to start or resume, so that it ends when the logins are
+    /// revoked. Hold `approvals` until the run exists. Blocks.
+    pub(super) fn attribute_run(
+        &self,
+        plan: Hash,
+        run: Hash,
+        caller: Caller,
+    ) -> Result<(), PlanError> {
+        if caller.has_owner_rights() {
+            return Ok(());
+        }
+
+        let known = BTreeSet::from_iter(self.runs.list().iter().map(|row| row.id));
+        let change = |record: &mut Record| {
+            record.runs_of_logins.retain(|id| known.contains(id));
+            record.runs_of_logins.insert(run);
+        };
+        self.store.update(plan, change).map(drop)
     }
 
     /// Fails if the plan's approval was revoked, unless the owner asks and the policy covers the

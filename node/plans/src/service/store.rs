@@ -57,6 +57,11 @@ pub(super) struct Record {
     pub(super) approver: Option<Caller>,
     /// Set while the schedule is active.
     pub(super) timetable: Option<Timetable>,
+    /// Who has activated `timetable`. Its runs count as theirs.
+    pub(super) activator: Option<Caller>,
+    /// The runs that a dashboard login has started or resumed since all logins were last revoked.
+    #[serde(default)]
+    pub(super) runs_of_logins: BTreeSet<Hash>,
     /// The arguments with which the schedule was last activated.
     #[serde(default)]
     pub(super) scheduled_arguments: BTreeMap<String, String>,
@@ -284,15 +289,19 @@ impl Store {
     }
 
     /// Activates a plan's schedule unless it is active, sets its arguments, and stops the schedules
-    /// of the plan's other versions.
+    /// of the plan's other versions. The owner takes over a login's schedule, but not the reverse.
     pub(super) fn activate(
         &self,
         hash: Hash,
         timetable: Timetable,
         scheduled_arguments: BTreeMap<String, String>,
+        caller: Caller,
     ) -> Result<Arc<Record>, PlanError> {
         let mut records = self.lock();
         let mut record = Record::clone(records.get(&hash).ok_or_else(|| unknown(&hash.short()))?);
+        if record.timetable.is_none() || caller.has_owner_rights() {
+            record.activator = Some(caller);
+        }
         let timetable = record.timetable.take().unwrap_or(timetable);
         let others = records
             .values()
@@ -530,6 +539,8 @@ mod tests {
             approval: None,
             approver: None,
             timetable: None,
+            activator: None,
+            runs_of_logins: BTreeSet::new(),
             scheduled_arguments: BTreeMap::new(),
             problem: None,
         };

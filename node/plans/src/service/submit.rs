@@ -337,6 +337,8 @@ impl Shared {
             approval: None,
             approver: None,
             timetable: None,
+            activator: None,
+            runs_of_logins: BTreeSet::new(),
             scheduled_arguments: BTreeMap::new(),
             problem: None,
         };

@@ -445,7 +445,7 @@ fn each_withdrawal_takes_effect_in_time() {
 #[test]
 fn calls_end_with_a_logout_a_narrower_allow_list_or_a_denial() {
     let ana = started("ana", "init", "lab");
-    let attach = "mesh30k agent attach slow --save --no-trial";
+    let attach = "mesh30k agent attach slow --save --no-trial --slots 3";
     ok(&ana, &format!("{attach} -- sleep 600"));
 
     // A single logout ends only the access.
@@ -471,15 +471,40 @@ fn calls_end_with_a_logout_a_narrower_allow_list_or_a_denial() {
         );
         login.post::<_, Value>(&path, &json!({})).unwrap();
     }
-    wait_for_calls(&ana, 2);
+
+    // The owner has approved these, but a login starts them.
+    write(&ana, "own.plan", r#"agent.ask(agent="slow", input="own");"#);
+    write(&ana, "cron.plan", r#"file.write(from="x", path="x.txt");"#);
+    let plans = ["own.plan", "cron.plan --cron '0 3 * * *'"].map(|plan| {
+        let stored = ok(&ana, &format!("mesh30k plan simulate {plan} --json"));
+        let stored: Value = serde_json::from_str(&stored).unwrap();
+        let path = format!("/v1/plans/{}", stored["plan"]["hash"].as_str().unwrap());
+        for (client, verb) in [(&ana.api(), "approve"), (&login, "run")] {
+            let route = format!("{path}/{verb}");
+            client.post::<_, Value>(&route, &json!({})).unwrap();
+        }
+        path
+    });
+    wait_for_calls(&ana, 3);
 
     let said = ok(&ana, "mesh30k dashboard --logout");
     assert!(
         said.contains("cancelled 1 unfinished task") && said.contains("revoked 1 plan"),
         "{said}"
     );
+    assert!(
+        said.contains("cancelled 2 runs") && said.contains("stopped 1 schedule"),
+        "{said}"
+    );
     login.get::<Value>(&task).unwrap_err();
     wait_for_calls(&ana, 0);
+    for path in plans {
+        let plan = &ana.api().get::<Value>(&path).unwrap()["plan"];
+        assert!(
+            plan["may_run"] == true && plan["next_run"].is_null(),
+            "{plan}"
+        );
+    }
 
     call_as_login(&ana);
     ok(&ana, &format!("{attach} --allow owner -- sleep 600"));
