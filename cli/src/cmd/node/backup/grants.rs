@@ -2,7 +2,7 @@
 //! cannot know which of them were revoked later, so a restore revokes all that the owner does not
 //! keep.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, IsTerminal as _};
 use std::net::SocketAddr;
 use std::path::Path;
@@ -18,7 +18,7 @@ use mesh30k_config::{Config, Layers, NativeSettings};
 use mesh30k_keys::identity::NodeIdentity;
 use mesh30k_ledger::keys::PublicKey;
 use mesh30k_ledger::query;
-use mesh30k_ledger::types::{Hash, MemberName, TimeMs};
+use mesh30k_ledger::types::{Hash, MemberName, NodeId, TimeMs};
 use mesh30k_models::serving::Settings as ModelSettings;
 use mesh30k_plans::StoredPlans;
 use mesh30k_runtime::private_file;
@@ -61,6 +61,8 @@ enum Subject {
     /// A pinned blob that others may read.
     Blob(Hash),
     Token(AgentName),
+    /// The token with which a member uses `--via`.
+    Via(MemberName, AgentName),
     /// An agent whose program holds a token.
     Agent(AgentName),
     /// A saved agent that others may call.
@@ -68,6 +70,16 @@ enum Subject {
     /// The models of `model serve`, which share one allow list.
     Models,
     Plan(Hash),
+}
+
+impl Subject {
+    /// A member's token is named after its node id, which the owner does not know.
+    fn of_token(token: AgentName, names: &BTreeMap<NodeId, MemberName>) -> Self {
+        match token.member().and_then(|node| names.get(&node)) {
+            Some(member) => Self::Via(member.clone(), token),
+            None => Self::Token(token),
+        }
+    }
 }
 
 /// A right that was valid at the time of the backup.
@@ -92,6 +104,7 @@ impl Grant {
             Subject::DataSet(name) => format!("data:{name}"),
             Subject::Blob(hash) => format!("blob:{}", hash.short()),
             Subject::Token(name) => format!("token:{name}"),
+            Subject::Via(member, _) => format!("via:{member}"),
             Subject::Agent(name) | Subject::SavedAgent(name) => format!("agent:{name}"),
             Subject::Models => "models".to_owned(),
             Subject::Plan(hash) => format!("plan:{}", hash.short()),
@@ -148,6 +161,9 @@ impl Grant {
                 hash.short()
             ),
             Subject::Token(name) => format!("For a new token, run `mesh30k node token add {name}`"),
+            Subject::Via(member, _) => {
+                format!("To allow it again, run `mesh30k node token add {member} --member`")
+            }
             Subject::Agent(_) => "It keeps its state if you attach it again".to_owned(),
             Subject::SavedAgent(name) => format!(
                 "Only you can call it. To allow others, edit `allow` in \
@@ -247,8 +263,9 @@ fn list(dir: &Path, is_alone: bool, now: TimeMs) -> Result<(Vec<Grant>, Option<K
     let mut grants = Vec::new();
 
     let mut members = None;
+    let mut names = BTreeMap::new();
     if config.genesis()?.kind().is_membership_closed() {
-        members = Some(list_members(dir, &config, &mut grants)?);
+        members = Some(list_members(dir, &config, &mut grants, &mut names)?);
         if !is_alone {
             let description = "any machines that joined after the backup".to_owned();
             grants.push(Grant::new(Subject::LaterMembers, description));
@@ -267,7 +284,7 @@ fn list(dir: &Path, is_alone: bool, now: TimeMs) -> Result<(Vec<Grant>, Option<K
     }
 
     grants.extend(list_allow_lists(dir)?);
-    grants.extend(list_tokens_and_approvals(dir, now)?);
+    grants.extend(list_tokens_and_approvals(dir, &names, now)?);
     Ok((grants, members))
 }
 
@@ -320,8 +337,14 @@ fn list_allow_lists(dir: &Path) -> Result<Vec<Grant>> {
         .collect())
 }
 
-/// Adds the other members on the backup's ledger to `grants`. Returns the list that keeps them all.
-fn list_members(dir: &Path, config: &Config, grants: &mut Vec<Grant>) -> Result<KeptMembers> {
+/// Adds the other members on the backup's ledger to `grants` and `names`. Returns the list that
+/// keeps them all.
+fn list_members(
+    dir: &Path,
+    config: &Config,
+    grants: &mut Vec<Grant>,
+    names: &mut BTreeMap<NodeId, MemberName>,
+) -> Result<KeptMembers> {
     let own_key = NodeIdentity::load(&keys_of(config)?)?.account().public();
     let scratch = scratch_in(dir)?;
     let image = LedgerImage::of_backup(dir, scratch.path())?;
@@ -341,6 +364,7 @@ fn list_members(dir: &Path, config: &Config, grants: &mut Vec<Grant>) -> Result<
             continue;
         }
 
+        names.insert(member.node, member.name.clone());
         let subject = if operators.contains(&key) {
             Subject::Operator(member.name, key)
         } else {
@@ -359,7 +383,11 @@ fn list_members(dir: &Path, config: &Config, grants: &mut Vec<Grant>) -> Result<
 }
 
 /// Returns the tokens, the agents with a token, and the unexpired approvals.
-fn list_tokens_and_approvals(dir: &Path, now: TimeMs) -> Result<Vec<Grant>> {
+fn list_tokens_and_approvals(
+    dir: &Path,
+    names: &BTreeMap<NodeId, MemberName>,
+    now: TimeMs,
+) -> Result<Vec<Grant>> {
     let folder = dir.join(ATTACHED_DIR);
     let mut grants = Vec::new();
     for (id, TokenRequest { name, jobs, .. }) in mesh30k_tokens::stored_grants(&folder)? {
@@ -370,7 +398,10 @@ fn list_tokens_and_approvals(dir: &Path, now: TimeMs) -> Result<Vec<Grant>> {
             } else {
                 "can make calls"
             };
-            grants.push(Grant::new(Subject::Token(name), rights.to_owned()));
+            grants.push(Grant::new(
+                Subject::of_token(name, names),
+                rights.to_owned(),
+            ));
         }
     }
     for name in unsaved_agents(&folder)? {
@@ -474,7 +505,7 @@ fn revoke_others(dir: &Path, grants: &[Grant]) -> Result<()> {
             Subject::Setting(key) => reset_setting(dir, key)?,
             Subject::DataSet(name) => remove_stored_data_set(&dir.join(TASKS_DIR), name)?,
             Subject::Blob(hash) => unshare_stored_pin(&dir.join(BLOBS_DIR), *hash)?,
-            Subject::Token(name) => tokens.revoke(*name)?,
+            Subject::Token(name) | Subject::Via(_, name) => tokens.revoke(*name)?,
             Subject::Agent(name) => agents.push(*name),
             Subject::SavedAgent(name) => {
                 restrict_to_owner(&definition_file(dir, *name))?;
@@ -510,6 +541,16 @@ mod tests {
             [None; 3]
         );
         assert!(select(&mut [], &[]).is_ok());
+    }
+
+    #[test]
+    fn token_of_a_member_has_the_members_name() {
+        let names = BTreeMap::from([(NodeId(2), "ben".parse().unwrap())]);
+        let listed = ["node:2", "node:3", "ben"].map(|token| {
+            let subject = Subject::of_token(token.parse().unwrap(), &names);
+            Grant::new(subject, String::new()).name
+        });
+        assert_eq!(listed, ["via:ben", "token:node:3", "token:ben"]);
     }
 
     #[test]
