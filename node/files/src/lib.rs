@@ -9,11 +9,12 @@
 //! file; its name ends in [`TEMPORARY_SUFFIX`].
 //!
 //! Use a [`journal`] for a file that grows by one record at a time, and a [`confined`] directory
-//! for untrusted paths.
+//! for untrusted paths. [`project`] says which directories another machine's files may enter.
 #![cfg_attr(test, allow(clippy::unwrap_used, clippy::expect_used, clippy::panic))]
 
 pub mod confined;
 pub mod journal;
+pub mod project;
 pub mod spare;
 
 use std::fs::{self, File, Permissions};

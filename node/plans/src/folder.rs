@@ -85,6 +85,11 @@ impl Folder {
         }
     }
 
+    /// Returns the absolute path.
+    pub(crate) fn path(&self) -> &Path {
+        &self.path
+    }
+
     /// Fails if the node may not create files in the directory that `path` would be written to.
     pub(crate) fn check_writable(&self, path: &str) -> Result<(), Failure> {
         let directory = path.rsplit_once('/').map(|(directory, _)| directory);

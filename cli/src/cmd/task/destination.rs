@@ -7,7 +7,7 @@
 //! | [`Outputs::Changes`] | the contents of `out/`, and of the job's own `DIR` |
 //! | [`Outputs::Project`] | everything, and the job's own `DIR/x` as `x` |
 //!
-//! If `DIR` is a project, its files first go to the task's own directory. They move on once the
+//! A file that would enter a project first goes to the task's own directory. It moves on once the
 //! user has agreed.
 
 #[cfg(test)]
@@ -21,14 +21,13 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, Result, bail};
 use mesh30k_config::running::data_home;
+use mesh30k_files::project::ProjectCheck;
 use mesh30k_types::blob::check_path;
 use mesh30k_types::native::{OUT_DIR, Outputs};
 use mesh30k_types::output::{OutputIndex, PathSample};
-use mesh30k_types::result_names::is_data;
 
 use super::archive::copy_exact;
 use super::output_dir::{Consent, Names, Origin, OutputDir, Producer, Remedy, resolve_link};
-use super::tree::tracked_files;
 use crate::confirm::is_confirmed;
 use crate::output::note;
 
@@ -62,8 +61,7 @@ struct Out {
     prefix: String,
     /// Another such directory. It contributes the names that the first one lacks.
     second_prefix: Option<String>,
-    /// Where its files go first: [`Place::Staging`] for a project.
-    place: Place,
+    projects: ProjectCheck,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -106,7 +104,7 @@ impl Destination {
         if destination
             .out
             .as_ref()
-            .is_some_and(|out| out.place == Place::Out)
+            .is_some_and(|out| !out.projects.is_project())
         {
             destination.dir(Place::Out)?;
         }
@@ -130,7 +128,7 @@ impl Destination {
             .map(first_name)
             .collect();
         for (path, bytes) in &index.files {
-            let (place, name) = self.route(path, &taken);
+            let (place, name) = self.route(origin, path, &taken);
             if self.outputs == Outputs::Project
                 && place != Place::Staging
                 && name == path
@@ -149,16 +147,18 @@ impl Destination {
             .iter()
             .filter(|path| prefix.strip_suffix('/') != Some(path.as_str()))
         {
-            let (place, name) = self.route(path, &taken);
+            let (place, name) = self.route(origin, path, &taken);
             match self.dirs.get_mut(&place) {
                 Some(dir) => dir.defer(origin, name, None),
                 None => self.uncreated.add(&format!("{path}/")),
             }
         }
         for (path, text) in &index.links {
-            let (place, name) = self.route(path, &taken);
+            let (place, name) = self.route(origin, path, &taken);
             let target = resolve_link(&index.links, path);
-            let target = target.as_deref().map(|target| self.route(target, &taken));
+            let target = target
+                .as_deref()
+                .map(|target| self.route(origin, target, &taken));
             match (self.dirs.get_mut(&place), target) {
                 (Some(dir), Some((other, target))) if other == place => {
                     dir.defer(origin, name, Some(target))
@@ -171,8 +171,13 @@ impl Destination {
 
     /// Returns the directory for a path of the job, and its path there. `taken` has the names below
     /// the prefix.
-    fn route<'a>(&self, path: &'a str, taken: &BTreeSet<&str>) -> (Place, &'a str) {
-        let Some(out) = &self.out else {
+    fn route<'a>(
+        &mut self,
+        origin: &Origin,
+        path: &'a str,
+        taken: &BTreeSet<&str>,
+    ) -> (Place, &'a str) {
+        let Some(out) = &mut self.out else {
             return (Place::Own, path);
         };
         let second = out
@@ -183,7 +188,10 @@ impl Destination {
             .strip_prefix(&out.prefix)
             .or(second.filter(|name| !taken.contains(first_name(name))))
         {
-            Some(name) => (out.place, name),
+            Some(name) if out.projects.enters_project(&origin.shared_path(name)) => {
+                (Place::Staging, name)
+            }
+            Some(name) => (Place::Out, name),
             None => (Place::Own, path),
         }
     }
@@ -239,13 +247,14 @@ impl Destination {
 
     /// Records a part whose archive is gone, in each directory that may hold its files.
     pub(super) fn note_evicted(&mut self, origin: &Origin) -> Result<()> {
-        for place in self
-            .out
-            .as_ref()
-            .map(|out| out.place)
-            .into_iter()
-            .chain([Place::Own])
-        {
+        let first = self.out.as_ref().map(|out| {
+            if out.projects.is_project() {
+                Place::Staging
+            } else {
+                Place::Out
+            }
+        });
+        for place in first.into_iter().chain([Place::Own]) {
             if self.path(place).is_dir() {
                 self.dir(place)?.note_evicted(origin.clone());
             }
@@ -272,13 +281,17 @@ impl Destination {
 
     /// Lists the files that wait for a project, and moves them there if the user agrees.
     pub(super) fn update_project(&mut self) -> Result<()> {
-        let path = self.path(Place::Out);
-        let Some(staged) = self.dirs.get_mut(&Place::Staging) else {
+        let Some(mut staged) = self.dirs.remove(&Place::Staging) else {
             return Ok(());
         };
-        let names = self.consent.names(Names::Data);
-        let mut project = OutputDir::open(&path, self.task.clone(), names)?;
-        let changes = project.preview(staged)?;
+        let applied = self.apply(&mut staged);
+        self.dirs.insert(Place::Staging, staged);
+        applied
+    }
+
+    fn apply(&mut self, staged: &mut OutputDir) -> Result<()> {
+        let path = self.path(Place::Out);
+        let changes = self.dir(Place::Out)?.preview(staged)?;
         if !changes.is_empty() {
             let id = &self.task.id;
             let shown = path.display();
@@ -300,9 +313,7 @@ impl Destination {
                 );
             }
         }
-        let taken = project.take_results(staged);
-        self.dirs.insert(Place::Out, project);
-        taken
+        self.dir(Place::Out)?.take_results(staged)
     }
 
     /// Says where the files are, if they are not where the user expects them.
@@ -371,11 +382,7 @@ impl Out {
             path: path.to_owned(),
             prefix,
             second_prefix,
-            place: if is_project(&canonical, work_dir) {
-                Place::Staging
-            } else {
-                Place::Out
-            },
+            projects: ProjectCheck::new(&canonical, work_dir),
         })
     }
 }
@@ -387,21 +394,4 @@ pub(super) fn results_dir() -> Option<PathBuf> {
 
 fn first_name(path: &str) -> &str {
     path.split_once('/').map_or(path, |(first, _)| first)
-}
-
-/// Returns whether a canonical directory has files that run without being asked for. It does if it
-/// contains the task's `work_dir` or tracked source code, or is a Git repository or a home
-/// directory.
-pub(super) fn is_project(dir: &Path, work_dir: Option<&Path>) -> bool {
-    work_dir.is_some_and(|work_dir| work_dir.starts_with(dir))
-        || [".git", ".ssh", ".profile", ".bashrc", ".zshrc"]
-            .iter()
-            .any(|name| dir.join(name).exists())
-        || tracked_files(dir).iter().any(|path| is_source_code(path))
-}
-
-/// Hidden files do not count, because `.gitkeep` and `.gitignore` often mark a place for results.
-fn is_source_code(path: &Path) -> bool {
-    let name = path.file_name().unwrap_or_default().to_string_lossy();
-    !name.starts_with('.') && !is_data(&name)
 }

@@ -11,10 +11,10 @@ use mesh30k_api::tasks::{
     FileParams, FileSource, FilesParams, PartFileChunk, PartFiles, TaskStatus,
 };
 use mesh30k_client::ApiClient;
+use mesh30k_files::project::ProjectCheck;
 use mesh30k_ledger::types::{Hash, visible};
 use mesh30k_types::output::LogStream;
 
-use super::destination::is_project;
 use super::output_dir::{Ending, Names, Origin, OutputDir, Producer, Remedy};
 use super::streams::LocalStreams;
 use super::tree::job_path;
@@ -132,10 +132,13 @@ impl Selection {
         OutputDir::prepare(path)?;
         let canonical = path.canonicalize()?;
         let shown = path.display();
-        if is_project(&canonical, task.work_dir.as_deref().map(Path::new)) {
+        let mut projects = ProjectCheck::new(&canonical, task.work_dir.as_deref().map(Path::new));
+        let mut files = self.files.list.files.iter();
+        if projects.is_project() || files.any(|file| projects.enters_project(Path::new(&file.path)))
+        {
             bail!(
-                "{shown} is a project, and the host chooses the names of these files; use a new \
-                 directory"
+                "{shown} is a project or contains one, and the host chooses the names of these \
+                 files; use a new directory"
             );
         }
         // An unfinished file could be taken for a result there.

@@ -225,6 +225,11 @@ impl Origin {
         Self::with_dirs(part, PartDirs::of_member(part, name), ending)
     }
 
+    /// Returns where a file of the part goes, unless it collides or is renamed.
+    pub(super) fn shared_path(&self, path: &str) -> PathBuf {
+        Path::new(&self.shared_dir).join(path)
+    }
+
     fn with_dirs(part: u32, PartDirs { shared, own }: PartDirs, ending: Ending) -> Self {
         Self {
             part,

@@ -19,7 +19,6 @@ use mesh30k_client::blobs::{Directory, LocalEntry, LocalTree, Selection};
 use mesh30k_types::blob::{TimedEntry, Tree, check_path};
 use mesh30k_types::job::{MOUNTS_MAX, Mount};
 
-pub(super) use self::git::tracked_files;
 use self::omissions::{Omissions, Reason};
 pub(super) use self::part_files::{PartFiles, Search};
 use super::hazards::{is_code, option_value};

@@ -3,12 +3,15 @@
 
 use std::fs::File;
 use std::io::Read;
+use std::path::Path;
 use std::sync::Arc;
 
 use mesh30k_blobs::Lease;
+use mesh30k_files::project::ProjectCheck;
 use mesh30k_ledger::types::{Hash, Uftns};
-use mesh30k_plans_core::flow::word;
+use mesh30k_plans_core::expression::Expression;
 use mesh30k_plans_core::interpreter::Call;
+use mesh30k_plans_core::program::Body;
 use mesh30k_plans_core::record::{Demand, FileChange, Intent};
 use mesh30k_plans_core::value::Value;
 use mesh30k_types::failure::Failure;
@@ -130,11 +133,16 @@ impl Worker {
                 }
                 value => (vec![path.clone()], vec![self.context.content(value)?]),
             };
-        if arguments.get("keep_names") != Some(&Value::Bool(true)) {
-            check_names(&paths, self.constant_path(call))?;
-        }
 
         let folder = Folder::open(services, &self.definition.folder)?;
+        if arguments.get("keep_names") != Some(&Value::Bool(true)) {
+            check_names(
+                folder.path(),
+                self.spelled_path(call).unwrap_or_default(),
+                &paths,
+            )?;
+        }
+
         let mut write = Write {
             folder,
             path,
@@ -159,13 +167,23 @@ impl Worker {
         Ok(write)
     }
 
-    /// Returns the path of a call, if its approver has seen all of it.
-    fn constant_path(&self, call: &Call) -> Option<&str> {
+    /// Returns the part of a call's path that its approver has seen: all of a constant path, or the
+    /// directory at the start of a computed one.
+    fn spelled_path(&self, call: &Call) -> Option<&str> {
         let steps = self.program.all_steps();
-        word(
-            steps.into_iter().find(|step| step.path == call.step)?,
-            "path",
-        )
+        let step = steps.into_iter().find(|step| step.path == call.step)?;
+        let Body::Call { arguments, .. } = &step.body else {
+            return None;
+        };
+
+        match arguments.get("path")? {
+            Expression::Constant(Value::Text(path)) => Some(&**path),
+            Expression::Template(parts) => match parts.first()? {
+                Expression::Constant(Value::Text(start)) => Some(start.rsplit_once('/')?.0),
+                _ => None,
+            },
+            _ => None,
+        }
     }
 
     fn apply(&self, write: &Write) -> Result<(), Failure> {
@@ -204,13 +222,23 @@ impl Write {
     }
 }
 
-/// Fails unless each path is data, or is the `constant` one in the plan's text. A host or a model
-/// may have chosen the others. A plan has nobody to warn, so it renames nothing.
-fn check_names(paths: &[String], constant: Option<&str>) -> Result<(), Failure> {
-    let mut refused = PathSample::default();
+/// Fails unless each path is the one that the plan has `spelled`, or is data and enters no project.
+/// A host or a model may have chosen the others. A plan has nobody to ask, so it renames nothing.
+fn check_names(root: &Path, spelled: &str, paths: &[String]) -> Result<(), Failure> {
     for path in paths {
         folder::check(path)?;
-        if Some(path.as_str()) != constant && safe_path(path, "") != *path {
+    }
+    if paths == [spelled] {
+        return Ok(());
+    }
+
+    let mut projects = ProjectCheck::new(&root.join(spelled), None);
+    let mut refused = PathSample::default();
+    for path in paths {
+        let stays_outside = Path::new(path)
+            .strip_prefix(spelled)
+            .is_ok_and(|inner| !projects.enters_project(inner));
+        if !stays_outside || safe_path(path, "") != *path {
             refused.add(path);
         }
     }
@@ -218,7 +246,8 @@ fn check_names(paths: &[String], constant: Option<&str>) -> Result<(), Failure> 
     if refused.count() > 0 {
         return Err(Failure::invalid(format!(
             "did not write files that your tools might run, because the plan does not spell their \
-             names: {refused}; if you trust their source, add keep_names=true"
+             names, and they are not data or would enter a project: {refused}; if you trust their \
+             source, add keep_names=true"
         )));
     }
     Ok(())
@@ -246,14 +275,20 @@ mod tests {
 
     #[test]
     fn only_a_constant_path_may_name_code() {
-        for (path, constant, is_allowed) in [
-            ("out/a.csv", None, true),
-            ("conftest.py", Some("conftest.py"), true),
-            ("out/conftest.py", Some("out"), false),
-            ("out/test_a.txt", None, false),
+        let root = tempfile::tempdir().unwrap();
+        std::fs::create_dir_all(root.path().join("code/web/.git")).unwrap();
+        for (path, spelled, is_allowed) in [
+            ("out/a.csv", "out", true),
+            ("conftest.py", "conftest.py", true),
+            ("out/conftest.py", "out", false),
+            ("out/test_a.txt", "out", false),
+            ("code/web/package.json", "code/web/package.json", true),
+            ("code/web/package.json", "code/web", false),
+            ("code/web/package.json", "code", false),
+            ("code/web/results/a.csv", "code/web/results", true),
         ] {
-            let checked = check_names(&[path.to_owned()], constant);
-            assert_eq!(checked.is_ok(), is_allowed, "{path}");
+            let checked = check_names(root.path(), spelled, &[path.to_owned()]);
+            assert_eq!(checked.is_ok(), is_allowed, "{path} in {spelled}");
         }
     }
 }

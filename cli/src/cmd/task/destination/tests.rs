@@ -315,3 +315,14 @@ fn any_repository_counts_as_a_project() {
     project.deliver(Outputs::OutDir, Some("other"), Consent::default(), &["a"]);
     assert_eq!(project.list("other"), ".git/config");
 }
+
+#[test]
+fn repository_below_the_named_directory_needs_consent() {
+    let project = Project::with(&["code/web/.git/config"]);
+    let files = "fit.csv web/package.json";
+    let mut destination = project.deliver(Outputs::OutDir, Some("code"), OVERWRITE, &[files]);
+    assert_eq!(project.list("code"), "fit.csv web/.git/config");
+
+    destination.update_project().unwrap();
+    assert_eq!(project.read("code/web/package.json"), CONTENT);
+}

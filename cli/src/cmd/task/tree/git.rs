@@ -5,12 +5,10 @@
 //! named like all ignored files.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::ffi::OsStr;
-use std::os::unix::ffi::OsStrExt as _;
 use std::path::{Path, PathBuf};
-use std::process::Command;
 
 use ignore::gitignore::{Gitignore, GitignoreBuilder};
+use mesh30k_files::project::{git_paths, is_repository, tracked_files};
 
 /// The ignore rules of a project, and of the repositories inside it. All paths are canonical.
 pub(super) struct IgnoreRules {
@@ -97,14 +95,11 @@ impl IgnoreRules {
         let mut paths = vec![dir.join(".gitignore")];
         let is_top = is_repository(dir);
         if is_top {
-            self.tracked.extend(tracked_files(dir));
-            paths.extend(git_paths(
-                dir,
-                &["rev-parse", "--git-path", "info/exclude"],
-                b'\n',
-            ));
-            let configured =
-                git_paths(dir, &["config", "--path", "core.excludesFile"], b'\n').pop();
+            self.tracked.extend(tracked_files(dir).unwrap_or_default());
+            let excluded = git_paths(dir, &["rev-parse", "--git-path", "info/exclude"], b'\n');
+            paths.extend(excluded.unwrap_or_default());
+            let configured = git_paths(dir, &["config", "--path", "core.excludesFile"], b'\n')
+                .and_then(|mut found| found.pop());
             paths.extend(configured.or_else(ignore::gitignore::gitconfig_excludes_path));
         }
         let read = |path: &PathBuf| {
@@ -129,43 +124,10 @@ impl IgnoreRules {
     }
 }
 
-/// Returns the files below `dir` that git tracks. There are none without git or a repository.
-pub(in crate::cmd::task) fn tracked_files(dir: &Path) -> Vec<PathBuf> {
-    git_paths(dir, &["ls-files", "-z"], 0)
-}
-
-fn is_repository(dir: &Path) -> bool {
-    dir.join(".git").exists()
-}
-
-/// Returns the paths that a git command prints, or none if it fails.
-fn git_paths(repository: &Path, args: &[&str], separator: u8) -> Vec<PathBuf> {
-    let mut git = Command::new("git");
-    // A repository's configuration names programs: a file system monitor, hooks, and the transports
-    // with which a partial clone fetches the trees of a sparse index.
-    git.args(["-c", "core.fsmonitor=", "-c", "core.hooksPath=/dev/null"])
-        .env("GIT_ALLOW_PROTOCOL", "")
-        .env("GIT_NO_LAZY_FETCH", "1");
-    // The shims of version managers let the current directory choose the program.
-    git.current_dir("/").arg("-C").arg(repository).args(args);
-    // In a hook, these describe the outermost repository.
-    git.env_remove("GIT_DIR")
-        .env_remove("GIT_WORK_TREE")
-        .env_remove("GIT_INDEX_FILE");
-    let Ok(output) = git.output() else {
-        return Vec::new();
-    };
-    let names = output
-        .stdout
-        .split(|byte| *byte == separator)
-        .filter(|name| !name.is_empty());
-    names
-        .map(|name| repository.join(OsStr::from_bytes(name)))
-        .collect()
-}
-
 #[cfg(test)]
 mod tests {
+    use std::process::Command;
+
     use super::*;
 
     /// Names a program as its monitor, and as the way to fetch a tree that its index lacks.

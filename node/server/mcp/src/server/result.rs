@@ -1,7 +1,10 @@
 //! Turns a call's state into a tool result, and saves a program's files.
 
+use std::path::Path;
+
 use mesh30k_api::calls::{CallResult, CallRow, CallState, Content, ProgramOutput};
 use mesh30k_api::routes;
+use mesh30k_files::project::ProjectCheck;
 use mesh30k_ledger::types::Hash;
 use mesh30k_runtime::supervise::spawn_blocking;
 use mesh30k_types::output::PathSample;
@@ -85,6 +88,7 @@ impl Output {
             .iter()
             .filter(|(_, bytes)| text(bytes, SHOWN_BYTES_MAX).is_none());
         let streams = streams.map(|(name, bytes)| (self.stream_file(name), bytes));
+        let mut projects = ProjectCheck::new(&directory, None);
         let mut failures = Vec::new();
         for (name, bytes) in self
             .files
@@ -92,6 +96,13 @@ impl Output {
             .map(|(name, bytes)| (safe_path(name, ""), bytes))
             .chain(streams)
         {
+            if projects.enters_project(Path::new(&name)) {
+                failures.push(ToolError::new(format!(
+                    "{name:.200} would enter a project, where tools might run it"
+                )));
+                continue;
+            }
+
             // Another machine chose the name, so it is checked like a client's path.
             let saved = directories
                 .confine(&directory.join(&name))
@@ -189,4 +200,32 @@ fn text(bytes: &[u8], bytes_max: usize) -> Option<&str> {
     str::from_utf8(bytes)
         .ok()
         .filter(|text| text.len() <= bytes_max)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn result_of_a_tool_enters_no_project() {
+        let dir = tempfile::tempdir().unwrap();
+        std::fs::create_dir_all(dir.path().join("web/.git")).unwrap();
+        let directories = Directories {
+            allowed: vec![dir.path().to_owned()],
+            secret: Vec::new(),
+        };
+        let output = Output {
+            id: Hash::ZERO,
+            exit_code: 0,
+            error: None,
+            streams: [("stdout", Vec::new()), ("stderr", Vec::new())],
+            files: vec![("web/package.json".to_owned(), Vec::new())],
+        };
+
+        for (out, is_saved) in [("", false), ("web", false), ("web/results", true)] {
+            assert_eq!(output.save(&directories, out).is_ok(), is_saved, "{out}");
+            let file = dir.path().join(out).join("web/package.json");
+            assert_eq!(file.exists(), is_saved, "{out}");
+        }
+    }
 }

@@ -1,0 +1,154 @@
+//! The rule for the directories that another machine's files may enter.
+//!
+//! Some tools run commands from a data file, such as `package.json`, so a safe name is not enough.
+//! A *project* takes no result without the user's consent. A directory is a project if it is a Git
+//! repository or a home directory, or if Git tracks source code in it. The command line, plans and
+//! the MCP server all ask a [`ProjectCheck`]. Everything here blocks.
+
+use std::collections::BTreeMap;
+use std::ffi::OsStr;
+use std::os::unix::ffi::OsStrExt as _;
+use std::path::{Path, PathBuf};
+use std::process::Command;
+
+use mesh30k_types::result_names::is_data;
+
+/// The entries that mark a repository or a home directory.
+const MARKERS: [&str; 5] = [".git", ".ssh", ".profile", ".bashrc", ".zshrc"];
+
+/// Finds the projects at and below the directory that the user has named for results.
+#[derive(Debug)]
+pub struct ProjectCheck {
+    top: PathBuf,
+    is_project: bool,
+    /// Each subdirectory is judged once, before its first result, so results cannot make it a
+    /// project.
+    subdirectories: BTreeMap<PathBuf, bool>,
+}
+
+impl ProjectCheck {
+    /// `top` must be canonical, but need not exist. It is also a project if it contains `work_dir`,
+    /// in which the task was submitted.
+    pub fn new(top: &Path, work_dir: Option<&Path>) -> Self {
+        Self {
+            top: top.to_owned(),
+            is_project: work_dir.is_some_and(|work_dir| work_dir.starts_with(top))
+                || has_marker(top)
+                || may_have_tracked_source(top),
+            subdirectories: BTreeMap::new(),
+        }
+    }
+
+    /// Returns whether the named directory itself is a project.
+    pub const fn is_project(&self) -> bool {
+        self.is_project
+    }
+
+    /// Returns whether a file at this relative path would be in a project.
+    pub fn enters_project(&mut self, file: &Path) -> bool {
+        // Git has already listed the subdirectories, except those with their own repository.
+        self.is_project
+            || file.ancestors().skip(1).any(|dir| {
+                let known = self.subdirectories.entry(dir.to_owned());
+                !dir.as_os_str().is_empty()
+                    && *known.or_insert_with(|| has_marker(&self.top.join(dir)))
+            })
+    }
+}
+
+fn has_marker(dir: &Path) -> bool {
+    MARKERS.iter().any(|name| dir.join(name).exists())
+}
+
+/// Git fails if it is not installed, or if the repository belongs to another user. Any content may
+/// then be source code.
+fn may_have_tracked_source(dir: &Path) -> bool {
+    if !dir.ancestors().any(is_repository) {
+        return false;
+    }
+
+    match tracked_files(dir) {
+        Some(files) => files.iter().any(|path| is_source_code(path)),
+        None => dir.read_dir().is_ok_and(|mut names| names.next().is_some()),
+    }
+}
+
+/// Hidden files do not count, because `.gitkeep` and `.gitignore` often mark a place for results.
+fn is_source_code(path: &Path) -> bool {
+    let name = path.file_name().unwrap_or_default().to_string_lossy();
+    !name.starts_with('.') && !is_data(&name)
+}
+
+/// Returns whether `dir` is the top of a Git repository.
+pub fn is_repository(dir: &Path) -> bool {
+    dir.join(".git").exists()
+}
+
+/// Returns the files below `dir` that git tracks, or `None` if git fails.
+pub fn tracked_files(dir: &Path) -> Option<Vec<PathBuf>> {
+    git_paths(dir, &["ls-files", "-z"], 0)
+}
+
+/// Returns the paths that a git command prints, or `None` if it fails.
+pub fn git_paths(repository: &Path, args: &[&str], separator: u8) -> Option<Vec<PathBuf>> {
+    let mut git = Command::new("git");
+    // A repository's configuration names programs: a file system monitor, hooks, and the transports
+    // with which a partial clone fetches the trees of a sparse index.
+    git.args(["-c", "core.fsmonitor=", "-c", "core.hooksPath=/dev/null"])
+        .env("GIT_ALLOW_PROTOCOL", "")
+        .env("GIT_NO_LAZY_FETCH", "1");
+    // The shims of version managers let the current directory choose the program.
+    git.current_dir("/").arg("-C").arg(repository).args(args);
+    // In a hook, these describe the outermost repository.
+    git.env_remove("GIT_DIR")
+        .env_remove("GIT_WORK_TREE")
+        .env_remove("GIT_INDEX_FILE");
+    let output = git.output().ok().filter(|output| output.status.success())?;
+    let names = output
+        .stdout
+        .split(|byte| *byte == separator)
+        .filter(|name| !name.is_empty());
+    Some(
+        names
+            .map(|name| repository.join(OsStr::from_bytes(name)))
+            .collect(),
+    )
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Git fails in `broken`, as it does in a repository of another user.
+    const SCENE: &str = "set -e
+        mkdir -p code/web/src code/web/results broken/src broken/empty
+        touch code/web/src/a.js code/web/results/a.csv broken/src/a.js broken/.git
+        cd code/web; git init -q; git add .";
+
+    #[test]
+    fn every_directory_that_a_result_enters_is_judged() {
+        let dir = tempfile::tempdir().unwrap();
+        let mut shell = Command::new("sh");
+        shell.args(["-c", SCENE]).current_dir(&dir);
+        assert!(shell.status().unwrap().success());
+
+        for (top, file, expected) in [
+            ("code", "a.csv", false),
+            ("code", "new/a.csv", false),
+            ("code", "web/package.json", true),
+            ("code", "web/new/package.json", true),
+            ("code/web/src", "package.json", true),
+            ("code/web/results", "a.csv", false),
+            ("code/web/new", "a.csv", false),
+            ("broken/src", "package.json", true),
+            ("broken/empty", "a.csv", false),
+        ] {
+            let mut check = ProjectCheck::new(&dir.path().join(top), None);
+            assert_eq!(
+                check.enters_project(file.as_ref()),
+                expected,
+                "{top} {file}"
+            );
+        }
+    }
+}
