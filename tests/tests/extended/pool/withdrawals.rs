@@ -60,13 +60,14 @@ enum Work {
     Cancelled,
 }
 
-/// Who has started the work.
+/// Who starts the work, or runs a command.
 #[derive(Clone, Copy)]
 enum User {
     Ana,
     Ben,
     TokenOfBen,
     CleoViaBen,
+    Dan,
 }
 
 struct Row {
@@ -108,7 +109,8 @@ const ROWS: [Row; 4] = [
             (User::Ana, "plan revoke wait", "is revoked", &[Plan]),
             (User::Ana, "node data remove set", "ended 2 jobs", &[Native, Shell, Port, Gateway, Build]),
             (User::Ana, "agent detach slow", "slow", &[AgentCall]),
-            (User::Ana, "gov propose deny module:$MODULE && mesh30k gov vote 1 yes", "", &[Wasi]),
+            (User::Ana, "gov propose deny module:$MODULE && mesh30k gov vote 1 yes", "", &[]),
+            (User::Dan, "gov vote 1 yes", "", &[Wasi]),
         ],
     },
 ];
@@ -214,6 +216,7 @@ impl Lab {
             User::Ana => &self.ana,
             User::Ben | User::TokenOfBen => &self.ben,
             User::CleoViaBen => &self.cleo,
+            User::Dan => &self.dan,
         }
     }
 
@@ -222,7 +225,7 @@ impl Lab {
         let member = self.member(user);
         let api = member.api().with_new_timeout(10 * TIMEOUT);
         match user {
-            User::Ana | User::Ben => ("mesh30k".to_owned(), "", api),
+            User::Ana | User::Ben | User::Dan => ("mesh30k".to_owned(), "", api),
             User::TokenOfBen => {
                 let token = ok(member, "mesh30k node token add eve --jobs");
                 let variables = format!("MESH30K_API={} MESH30K_API_TOKEN={token}", api.base());

@@ -175,7 +175,7 @@ fn member_that_missed_a_recovery_catches_up_before_it_serves() {
         "{removal:?}"
     );
     let removed_at = ana.api().status().unwrap().final_height;
-    let warning = "the removal of cleo is not confirmed by ben";
+    let warning = "The removal of cleo is not confirmed by ben";
     ana.prints("status", warning);
 
     ben.resume();
