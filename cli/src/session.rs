@@ -38,6 +38,9 @@ use crate::node_dir::NodeDir;
 use crate::output::note;
 use crate::render::FormatArgs;
 
+/// The environment variable with the token of `mesh30k node mcp`.
+pub(crate) const MCP_TOKEN_VARIABLE: &str = "MESH30K_TOKEN";
+
 /// Global flags.
 #[derive(Args, Clone, Debug)]
 pub(crate) struct SessionArgs {

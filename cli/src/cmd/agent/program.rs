@@ -35,8 +35,8 @@ use super::attempt::{Answer, Attempt, Backend, keep_tail};
 use super::gate::Gate;
 use super::reaper::GRACE;
 use super::run_dir::RunDir;
-use crate::cmd::node::mcp::TOKEN_VARIABLE;
 use crate::exit::UsageError;
+use crate::session::MCP_TOKEN_VARIABLE;
 
 /// The arguments with which `mesh30k` runs a program under a reaper.
 const REAPER_ARGUMENTS: [&str; 2] = ["agent", "reaper"];
@@ -326,7 +326,7 @@ impl Program {
         command
             .args(&self.arguments)
             .env_remove(PASSPHRASE_VARIABLE)
-            .env_remove(TOKEN_VARIABLE)
+            .env_remove(MCP_TOKEN_VARIABLE)
             .process_group(0);
         command
             .env_remove(API_TOKEN_VARIABLE)

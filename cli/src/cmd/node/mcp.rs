@@ -12,9 +12,8 @@ use mesh30k_mcp::{Directories, Machine};
 use crate::files::read_text;
 use crate::output::note;
 use crate::render::Output;
-use crate::session::Session;
+use crate::session::{MCP_TOKEN_VARIABLE, Session};
 
-pub(crate) const TOKEN_VARIABLE: &str = "MESH30K_TOKEN";
 const TOKEN_FILE_BYTES_MAX: u64 = 4_096;
 
 #[derive(Args)]
@@ -24,7 +23,7 @@ const TOKEN_FILE_BYTES_MAX: u64 = 4_096;
 pub(crate) struct Mcp {
     /// Token from `node token add`, required to run tasks. Prefer the environment variable or
     /// --token-file, because other users can see command-line arguments.
-    #[arg(long, env = TOKEN_VARIABLE, hide_env_values = true)]
+    #[arg(long, env = MCP_TOKEN_VARIABLE, hide_env_values = true)]
     token: Option<String>,
     /// Read the token from this file instead. You can create or replace the file while the server
     /// runs.
