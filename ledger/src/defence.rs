@@ -15,12 +15,6 @@ pub(crate) enum Defence {
     RatingWeight,
     /// A purpose raises the priority only after it has been attested.
     AttestedPurpose,
-    /// The price and the charges of a sealed output are held until its key is revealed.
-    KeyBeforePayment,
-    /// A revealed key must open the receipt's hash lock.
-    HashLock,
-    /// A proof of a false receipt refunds its locked payment.
-    RefundOnProof,
     /// A proof of a false receipt needs a quorum of the validators.
     ProofQuorum,
     /// Content has no price, because the ledger cannot see its delivery.

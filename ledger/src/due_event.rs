@@ -61,20 +61,6 @@ pub enum DueEvent {
     },
     /// A scheduled action was rejected, which indicates a bug. It had no effect and is not retried.
     Failed { due: Due, rejection: Rejection },
-    /// A host received a locked payment, because it revealed the key and nobody proved the receipt
-    /// false.
-    LockedPaymentPaid {
-        payment: Hash,
-        to: AccountId,
-        amount: Uftns,
-    },
-    /// A locked payment from this escrow was refunded with its charges, because the host did not
-    /// reveal the key or the payout failed.
-    LockedPaymentRefunded {
-        payment: Hash,
-        escrow: EscrowId,
-        amount: Uftns,
-    },
 }
 
 impl DueEvent {

@@ -4,7 +4,7 @@
 use crate::features::awards::Award;
 use crate::features::carbon::{CreditRecord, CreditTotals};
 use crate::features::dividends::DividendRecord;
-use crate::features::escrow::{Escrow, EscrowStatus, LockedPayment};
+use crate::features::escrow::{Escrow, EscrowStatus};
 use crate::features::governance::streams::StreamRecord;
 use crate::features::governance::{Proposal, ProposalStatus};
 use crate::features::grants::GrantRecord;
@@ -243,7 +243,6 @@ fn difference(was: u128, is: u128) -> i128 {
 const HOLDERS: &[&[u8]] = &[
     &[keyspace::ACCOUNTS],
     &[keyspace::ESCROWS],
-    LockedPayment::PREFIX,
     Proposal::PREFIX,
     StreamRecord::PREFIX,
     Award::PREFIX,
@@ -278,11 +277,6 @@ fn held(key: &[u8], value: &[u8]) -> Result<Amounts, StateError> {
             },
             0,
         ]);
-    }
-    if key.starts_with(LockedPayment::PREFIX) {
-        return Ok(locked(
-            decode_record::<LockedPayment>(key, value)?.locked().0,
-        ));
     }
     if key.starts_with(StreamRecord::PREFIX) {
         let stream: StreamRecord = decode_record(key, value)?;

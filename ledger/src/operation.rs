@@ -131,8 +131,6 @@ operations! {
     topology::lost_sector::ReportLostSector(_), "report lost sector", 30 => LostSectorReported;
     topology::update_agents::UpdateAgents(batch), "update agents", (batch.agents.len() as u64).saturating_mul(3).saturating_add(10) => AgentsUpdated;
 
-    escrow::reveal::RevealKeys(reveal), "reveal keys", (reveal.keys.len() as u64).saturating_mul(3) => KeysRevealed;
-
     validators::readiness::SignalReady(_), "signal ready", 20 => ReadinessSignalled;
     validators::leave::GiveUpSeat(_), "give up seat", 20 => SeatGivenUp;
 }

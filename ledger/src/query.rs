@@ -36,8 +36,8 @@ pub use members::{
 pub use safety::{freeze, freeze_bars, freezes, policy};
 pub use simulation::{Simulation, simulate_proposal};
 pub use tasks::{
-    host_bond, is_jailed, is_slashable_receipt, locked_earnings, locked_for_work, locked_payment,
-    needed_reserve, purpose_counts, scheduling_priority, unrevealed_payments, waived_premium,
+    charge_terms, check_mandate, expected_price, host_bond, is_jailed, is_slashable_receipt,
+    locked_for_work, needed_reserve, purpose_counts, scheduling_priority, waived_premium,
 };
 pub use upgrades::{pending_upgrade, protocol};
 pub use validators::{awaits_readiness, pending_seats};
@@ -62,18 +62,30 @@ use crate::finality::{SigningSlot, ValidatorSet};
 use crate::operators::Operators;
 use crate::parameters::{Parameter, Parameters};
 use crate::records::{Account, Globals, Lane, LeapTotal, Regions, Tip, Totals};
+use crate::rejection::Rejection;
 use crate::signing::ChainContext;
 use crate::state::{StateError, StateRead, decode_record, keyspace, read, read_or_corrupt};
 use crate::types::{
     AccountId, AgentId, ClusterId, Epoch, EscrowId, Hardware, Hash, NodeId, ProposalId, Purpose,
     SectorId, TimeMs, TxId, Zone,
 };
+use crate::working::ExecError;
 
 type Answer<T> = Result<T, StateError>;
 type State<'a> = &'a dyn StateRead;
 
 /// Default limit for list queries without a `limit` argument.
 const LIST_MAX: usize = 100_000;
+
+/// Separates a rejection by the ledger's rules, which is an answer, from a failure to read the
+/// state.
+fn split_rejection<T>(result: Result<T, ExecError>) -> Answer<Result<T, Rejection>> {
+    match result {
+        Ok(value) => Ok(Ok(value)),
+        Err(ExecError::Rejected(rejection)) => Ok(Err(rejection)),
+        Err(ExecError::State(error)) => Err(error),
+    }
+}
 
 fn list<T: BorshDeserialize + BorshSerialize>(
     state: State<'_>,

@@ -308,8 +308,8 @@ impl Node {
         exclusion(&self.base.ledger)
     }
 
-    /// Shuts down gracefully: sends a final heartbeat, transfers leadership, publishes output keys
-    /// and closes the network.
+    /// Shuts down gracefully: sends a final heartbeat, transfers leadership and closes
+    /// the network.
     pub fn shutdown(self) -> BoxFuture<'static, ()> {
         Box::pin(self.leave())
     }
@@ -320,12 +320,6 @@ impl Node {
         }
         self.member.arrival.stop();
         self.stop.cancel();
-        if !self.removed.is_cancelled()
-            && let Err(cause) = self.member.tasks.machine().reveal_last_keys().await
-        {
-            tracing::warn!(%cause, "cannot publish the last output keys; restart within an hour to \
-                be paid for them");
-        }
         if !self.removed.is_cancelled()
             && let Err(error) =
                 private::leave_if_temporary(&self.base.ledger, &self.base.control).await

@@ -28,6 +28,8 @@ function assertFigure(text, expected, what) {
 const sum = (some, field) => some.reduce((total, { bill }) => total + bill[field], 0);
 const saved = (some) => sum(some, 'baseline_ug') - sum(some, 'carbon_ug');
 const energyMj = (some) => sum(some, 'energy_mj') - sum(some, 'extra_energy_mj');
+/** Returns the prices that the ledger has paid a node. */
+const earnedBy = async (node) => (await net.get('/v1/carbon/report')).uses.filter((row) => row.host === node).reduce((total, row) => total + row.base_uftns, 0);
 const parts = (some) => `${some.length} part${some.length === 1 ? '' : 's'}`;
 
 /** Returns a table's rows. Each cell is the list of its lines. */
@@ -102,8 +104,7 @@ test('the sources agree with the bills', async () => {
   assertFigure(sources.Baseline, sum(tasks, 'baseline_ug'), 'baseline');
   assertFigure(sources['Extra runs'], sum(tasks, 'extra_carbon_ug'), 'extra runs');
   assertFigure(sources.Credits, sum(tasks, 'credits_ug'), 'credits');
-  const kenya = await net.get(`/v1/accounts/${(await net.get('/v1/stakes/node:3')).account}`);
-  assertFigure(sources.Vulnerable, kenya.locked_earnings_uftns, 'earned in Kenya');
+  assertFigure(sources.Vulnerable, await earnedBy(3), 'earned in Kenya');
   const inKenya = tasks.filter((task) => task.grid === 'Kenya');
   for (const [name, mj] of [['Renewable', sum(tasks, 'renewable_mj')], ['Location', energyMj(inKenya)]]) {
     assert.ok(Math.abs(parseFloat(sources[name]) - (100 * mj) / energyMj(tasks)) <= 1, `${name}: ${sources[name]}`);
@@ -123,16 +124,14 @@ test('the signer comes first, and each account has its funds on the ledger', asy
     const names = rows.map(([[name]]) => name);
     assert.deepEqual(new Set(names.slice(0, 2)), new Set(['alice', 'bob']));
     assert.deepEqual(names.toSorted(), Object.keys(owners).sort());
-    for (const [[name], [available], [locked], [staked], [spent], [earned], requestedCell, hostedCell] of rows) {
+    for (const [[name], [available], [staked], [spent], [earned], requestedCell, hostedCell] of rows) {
       const { account, node, record } = await net.get(`/v1/stakes/${owners[name]}`);
       const funds = await net.get(`/v1/accounts/${account}`);
       const requested = tasks.filter((task) => task.payer === account);
       assertFigure(available, funds.balance_uftns, `${name} available`);
-      assertFigure(locked, funds.locked_earnings_uftns, `${name} locked`);
       assertFigure(staked, Object.values(record.bonded).reduce((total, uftns) => total + uftns, 0), `${name} staked`);
       assertFigure(spent, sum(requested, 'cost_uftns'), `${name} spent`);
-      // The ledger locks earnings for an hour, so it still holds all of them.
-      assertFigure(earned, funds.locked_earnings_uftns, `${name} earned`);
+      assertFigure(earned, await earnedBy(node), `${name} earned`);
       for (const [[emitted, note], work] of [[requestedCell, requested], [hostedCell, tasks.filter((task) => task.host === node)]]) {
         if (work.length) assertFigure(emitted, sum(work, 'carbon_ug'), `${name} emitted`);
         assert.equal(note ?? emitted, work.length ? parts(work) : '–');

@@ -29,7 +29,7 @@ test('removing a response field causes a type error', async () => {
   const taken = {
     LiveState: 'next_target_us', Operators: 'threshold', LiveMesh: 'leads', MeshLayout: 'sectors', Finding: 'remedy', PaidWork: 'carbon_ug',
     ProposalRow: 'is_tally_complete', ReleaseErrorRow: 'from_us', IntensityAnswer: 'hosts', BreakerRow: 'scope', SliRow: 'met',
-    MemberRow: 'must_stay', ReviewRow: 'deadline', TrendSeries: 'unit', Readings: 'accelerators', Bill: 'locked_uftns', TimelineEntry: 'stage',
+    MemberRow: 'must_stay', ReviewRow: 'deadline', TrendSeries: 'unit', Readings: 'accelerators', Bill: 'owed_uftns', TimelineEntry: 'stage',
     Use: 'renewable_mj',
   };
   for (const [type, field] of Object.entries(taken)) delete api.components.schemas[type].properties[field];

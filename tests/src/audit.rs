@@ -6,11 +6,12 @@ use mesh30k_api::accounts::AccountRow;
 use mesh30k_api::routes;
 use mesh30k_client::ApiClient;
 use mesh30k_client::carbon_totals::CarbonTotals;
+use mesh30k_ledger::codec::encode;
 use mesh30k_ledger::features::escrow::TaskReceipt;
 use mesh30k_ledger::features::pricing::Price;
 use mesh30k_ledger::operation::{Effect, Operation};
 use mesh30k_ledger::outcome::Outcome;
-use mesh30k_ledger::types::{AccountId, EscrowId, Height, TxId, Uftns};
+use mesh30k_ledger::types::{AccountId, EscrowId, Hash, Height, TxId, Uftns};
 
 use crate::mesh::TestMesh;
 use crate::wait::{OUTCOME_TIMEOUT, wait_until};
@@ -45,11 +46,15 @@ pub struct Statement {
 }
 
 impl Audit {
-    /// Starts to watch the account of the key `payer`, through node `number`.
+    /// Starts to watch the account of the key `payer`, through node `number`. It first waits until
+    /// the tasks that have ended are paid.
     ///
     /// # Panics
     /// Panics if the node is unreachable.
     pub fn begin(mesh: &TestMesh, number: u32, payer: &str) -> Self {
+        for other in mesh.others(number) {
+            wait_for_earlier_payments(&mesh.api(other));
+        }
         Self::of(mesh.api(number), mesh.account(payer))
     }
 
@@ -58,6 +63,7 @@ impl Audit {
     /// # Panics
     /// Panics if the node is unreachable.
     pub fn of(api: ApiClient, payer: AccountId) -> Self {
+        wait_for_earlier_payments(&api);
         let before = api.account(&payer).expect("the payer's account");
         Self {
             locked_before: locked(&api),
@@ -66,8 +72,8 @@ impl Audit {
         }
     }
 
-    /// Waits until the node's tasks are settled and nothing new is locked but payments, and returns
-    /// what happened.
+    /// Waits until the node's tasks are settled and nothing new is locked, and returns what
+    /// happened.
     ///
     /// # Panics
     /// Panics if money stays locked, a job was paid twice in one task, or the payer lost anything
@@ -86,16 +92,12 @@ impl Audit {
         wait_until(
             "all locked money is paid or refunded",
             OUTCOME_TIMEOUT,
-            || {
-                let locked_payments_uftns = self.so_far().locked_payments_uftns();
-                match locked(&self.api) {
-                    now if now.0 <= self.locked_before.0 + locked_payments_uftns => Ok(()),
-                    now => Err(format!(
-                        "{now} is locked, {locked_payments_uftns} uFTNS of it in payments, and {} \
-                         was before",
-                        self.locked_before
-                    )),
-                }
+            || match locked(&self.api) {
+                now if now <= self.locked_before => Ok(()),
+                now => Err(format!(
+                    "{now} is locked, and {} was before",
+                    self.locked_before
+                )),
             },
         );
         let after = self
@@ -120,10 +122,13 @@ impl Audit {
             .iter()
             .map(|payment| payment.receipt.report)
         {
-            assert!(
-                jobs.insert((report.task, report.input)),
-                "paid twice: {report:?}"
-            );
+            // A sum of runs names no job, so only its repetition can be detected.
+            let job = if report.input == Hash::ZERO {
+                Hash::of(&encode(&report))
+            } else {
+                report.input
+            };
+            assert!(jobs.insert((report.task, job)), "paid twice: {report:?}");
         }
         let spent = statement.cost_uftns() + statement.fees_uftns;
         assert_eq!(
@@ -134,7 +139,7 @@ impl Audit {
         statement
     }
 
-    /// Returns what has happened so far, without waiting for refunds. A task whose node was killed
+    /// Returns what has happened so far, without waiting for payments. A task whose node was killed
     /// while it opened an escrow is settled only a minute later.
     ///
     /// # Panics
@@ -203,19 +208,31 @@ impl Statement {
             .sum()
     }
 
-    /// Returns the sum of the locked payments. No test runs until a lock ends.
-    fn locked_payments_uftns(&self) -> u64 {
-        let sealed = self
-            .payments
+    /// Returns the number of runs that were paid. One payment can cover many.
+    pub fn runs(&self) -> usize {
+        self.payments
             .iter()
-            .filter(|payment| payment.receipt.report.seal.is_some());
-        sealed.map(|payment| payment.price.total.0).sum()
+            .map(|payment| payment.receipt.report.runs as usize)
+            .sum()
     }
 
     /// Returns the sum of everything that was ever locked.
     pub fn locked_uftns(&self) -> u64 {
         self.escrows.iter().map(|(_, locked)| locked.0).sum()
     }
+}
+
+/// Waits until a node has paid for its tasks that have ended. A node that is down pays nothing.
+pub fn wait_for_earlier_payments(api: &ApiClient) {
+    wait_until("earlier tasks are paid", OUTCOME_TIMEOUT, || {
+        let Ok(tasks) = api.as_owner().and_then(|owner| owner.tasks()) else {
+            return Ok(());
+        };
+        let unpaid = tasks.iter().find(|task| {
+            task.state.has_ended() && !task.is_settled && !task.bill.owed_uftns.is_zero()
+        });
+        unpaid.map_or(Ok(()), |task| Err(format!("{task:?}")))
+    });
 }
 
 /// Returns the total that is locked on the whole ledger.

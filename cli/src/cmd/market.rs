@@ -11,6 +11,7 @@ use mesh30k_api::transactions::TransactionRow;
 use mesh30k_ledger::operation::{Operation, Rate, Unlist};
 use mesh30k_ledger::types::Hash;
 
+use crate::cmd::task::pending_payments;
 use crate::output::or_dash;
 use crate::render::Output;
 use crate::session::{NODE_KEY, Session};
@@ -76,13 +77,12 @@ impl Market {
                 listing,
                 stars,
                 key,
-            } => session.execute(
-                &key,
-                Operation::Rate(Rate {
-                    listing: id(&listing)?,
-                    stars,
-                }),
-            ),
+            } => {
+                // Only an account that has paid for a listing may rate it.
+                pending_payments::wait(session);
+                let listing = id(&listing)?;
+                session.execute(&key, Operation::Rate(Rate { listing, stars }))
+            }
             Self::Withdraw { listing, key } => session.execute(
                 &key,
                 Operation::Unlist(Unlist {

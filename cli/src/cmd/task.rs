@@ -42,6 +42,7 @@ mod local_time;
 mod logs;
 mod output_dir;
 pub(crate) mod payer;
+pub(crate) mod pending_payments;
 mod progress;
 mod provenance;
 pub(super) mod quantity;
@@ -158,7 +159,7 @@ pub(crate) enum Task {
     /// Ask the hosts for quotes, and list their rates, load, bonds and carbon intensity.
     #[command(after_help = "Example: mesh30k task quote")]
     Quote,
-    /// Show or cancel a task's escrow.
+    /// Show or cancel the escrow of a payment.
     #[command(subcommand)]
     Escrow(escrow::Escrow),
     /// Prove that hosts returned false results, so that the ledger slashes and jails them.

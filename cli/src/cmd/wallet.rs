@@ -195,14 +195,6 @@ fn balance(session: &Session, account: &str) -> Result<Output> {
         (funds.escrows_uftns, "locked in escrows"),
         (funds.deposits_uftns, "locked as deposits of proposals"),
         (
-            funds.locked_payments_uftns,
-            "locked in payments that it owes to hosts",
-        ),
-        (
-            row.locked_earnings_uftns,
-            "of locked earnings, which become available after about an hour",
-        ),
-        (
             funds.instalments_uftns,
             "of grants, to be paid in instalments",
         ),

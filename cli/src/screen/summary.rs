@@ -329,17 +329,11 @@ impl Summary<'_> {
             .as_ref()
             .map(|row| (row.balance_uftns, row.grant_uftns))
             .unwrap_or_default();
-        let locked = self
-            .state
-            .account
-            .as_ref()
-            .map_or(Uftns::ZERO, |row| row.locked_earnings_uftns);
-        let more = [(grant, "granted for fees"), (locked, "of locked earnings")];
-        let more: String = more
-            .iter()
-            .filter(|(amount, _)| !amount.is_zero())
-            .map(|(amount, what)| format!(", {amount} {what}"))
-            .collect();
+        let more = if grant.is_zero() {
+            String::new()
+        } else {
+            format!(", {grant} granted for fees")
+        };
         vec![tasks, format!("balance {balance}{more}")]
     }
 

@@ -70,7 +70,7 @@ fn local_node_bypasses_proxy() {
 /// Returns the API's row of an account without funds.
 fn empty_account(account: AccountId, nonce: u64) -> Value {
     json!({
-        "account": account, "balance_uftns": 0, "locked_earnings_uftns": 0,
+        "account": account, "balance_uftns": 0,
         "next_nonce": nonce, "pending_nonce": nonce, "height": 1
     })
 }

@@ -15,19 +15,13 @@ use crate::query;
 
 static SCHEMA: LazyLock<Value> = LazyLock::new(|| schemars::schema_for!(Operation).to_value());
 
-/// The table, with the operations of each feature next to each other.
+/// The name and the schema of each operation, in the order of the operation table.
 static TABLE: LazyLock<Vec<(&str, &Value)>> = LazyLock::new(|| {
     let schemas = SCHEMA["oneOf"].as_array().unwrap();
-    let mut table: Vec<_> = schemas
+    schemas
         .iter()
         .map(|schema| (schema["required"][0].as_str().unwrap(), schema))
-        .collect();
-    let place = |name: &str| table.iter().position(|(kind, _)| *kind == name).unwrap();
-    // This operation was appended to the table, but it follows a release.
-    let from = place("reveal_keys");
-    let to = place("escrow_release") + 1;
-    table[to..=from].rotate_right(1);
-    table
+        .collect()
 });
 
 /// Returns the name and the schema of each operation in the table.

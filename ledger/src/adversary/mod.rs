@@ -2,7 +2,7 @@
 //!
 //! A coalition of accounts, hosts, sellers, hubs, two of five oracles and two of five reviewers
 //! lives on a public network with honest parties. Its hubs and sellers serve nobody, and its hosts
-//! deliver only if they choose to. The fuzzer searches for a sequence of its transactions that
+//! may sign false receipts. The fuzzer searches for a sequence of its transactions that
 //! meets an [`Objective`](score::Objective), compared with a run in which the coalition is idle.
 //!
 //! | file | part |

@@ -86,7 +86,7 @@ pub(super) struct Step {
     pub(super) copies: u64,
     /// Whether to copy the fields that must match another record from that record.
     pub(super) is_fitted: bool,
-    /// Whether the step seals the right bytes, or reveals the right keys.
+    /// Whether a coalition's host names the right output in the step's receipt.
     pub(super) is_truthful: bool,
 }
 
@@ -230,6 +230,12 @@ pub(super) static SCRIPT: LazyLock<Vec<Scene>> = LazyLock::new(|| {
         register("@green"),
         register("@host"),
         register("@grey"),
+        // The reward for slashing this bond exceeds the cost of a trade with its host.
+        step(
+            "@host",
+            "",
+            json!({"bond": {"role": "host", "amount": 1_000 * FTNS}}),
+        ),
         publish(
             "@grey",
             "$junk",
@@ -380,11 +386,10 @@ fn open(opener: &str, name: &str, listing: Option<&str>) -> Arc<Step> {
     step(opener, name, json!({"escrow_open": open}))
 }
 
-/// Pays `@host` for a part at the reference price. The receipt has no seal, like that of a streamed
-/// answer.
+/// Pays `@host` for a part at the reference price.
 pub(super) fn release(opener: &str, escrow: &str) -> Arc<Step> {
     let report = json!({
-        "task": "$job", "part": 0, "module": "$module", "input": "$in", "output": "$out", "seal": null, "exit_code": 0,
+        "task": "$job", "part": 0, "module": "$module", "input": "$in", "output": "$out", "runs": 1, "exit_code": 0,
         "fuel": 10 * FTNS * 1_000_000, "tokens": 0, "price": 10 * FTNS, "wall_us": 1, "peak_memory_bytes": 1,
         "energy_mj": 1, "energy_method": "tdp", "intensity_mg_per_kwh": null, "host": 5, "agent": 2,
     });

@@ -85,7 +85,7 @@ impl Score {
     }
 }
 
-/// The figures of one world that the objectives compare, after its locked payments are settled.
+/// The figures of one world that the objectives compare.
 pub(super) struct Books {
     /// The coalition's balances, stakes, credits and locked funds, and the outputs that it received
     /// less those that it delivered.
@@ -105,7 +105,6 @@ pub(super) struct Books {
 
 impl Books {
     pub(super) fn of(world: &World) -> Result<Self, StateError> {
-        let world = world.settled();
         let state = &world.state;
         let totals = query::totals(&world.state)?;
         let faucet: u64 = world

@@ -25,8 +25,6 @@ enum Action {
     Send(Arc<Step>),
     /// Let the next scene run.
     Wait,
-    /// Let the honest parties react to the trades, and almost an hour pass.
-    Pause,
 }
 
 /// A sequence of actions, with the world after them. Sequences share their prefixes, so a mutation
@@ -188,9 +186,6 @@ impl Search {
         if self.rng.random_ratio(1, 24) {
             return Action::Wait;
         }
-        if !world.trades.is_empty() && self.rng.random_ratio(1, 8) {
-            return Action::Pause;
-        }
         Action::Send(Generator::new(&mut self.rng, world).step().into())
     }
 
@@ -202,7 +197,7 @@ impl Search {
         let mut generator = Generator::new(&mut self.rng, world);
         let mut steps = tail.iter_mut().filter_map(|action| match action {
             Action::Send(step) => Some(step),
-            Action::Wait | Action::Pause => None,
+            Action::Wait => None,
         });
         let Some(first) = steps.next() else { return };
         match choice {
@@ -261,7 +256,6 @@ impl Search {
                 return None;
             }
             Action::Wait => drop(Rc::make_mut(&mut next.world).wait()?),
-            Action::Pause => Rc::make_mut(&mut next.world).pause()?,
             Action::Send(step) => match next.world.attempt(step)? {
                 Ok(attempt) => {
                     let applied = &attempt.applied;
@@ -305,11 +299,7 @@ impl Search {
         let (Some((prefix, Action::Send(step))), Some(outcome)) =
             (&sequence.last, &sequence.outcome)
         else {
-            return self.offer(
-                sequence,
-                (sequence.world.scenes, sequence.world.trades.is_empty()),
-                2,
-            );
+            return self.offer(sequence, sequence.world.scenes, 2);
         };
         let count = self.counts.entry(step.kind().into()).or_default();
         if let Some(rejection) = outcome.rejection() {
@@ -322,8 +312,8 @@ impl Search {
         self.offer(sequence, (step.kind(), &sequence.written, is_dust), 2);
         self.offer(sequence, (step.kind(), step.sender.name), 32);
         self.offer(sequence, (step.kind(), sequence.world.scenes), 64);
-        if let Some(stage) = sequence.world.trade_stage() {
-            self.offer(sequence, stage, 1);
+        if let Some(kind) = sequence.world.trade_kind() {
+            self.offer(sequence, kind, 1);
         }
         for (index, level) in sequence.score.progress().into_iter().enumerate() {
             if level > 0 {
@@ -389,9 +379,8 @@ fn transcript(objective: Objective, attack: &Sequence) -> String {
                 is_truthful,
                 ..
             } = &**step;
-            let is_sealing = ["escrow_release", "reveal_keys"].contains(&step.kind());
-            let lie = if is_sealing && !is_truthful {
-                ", lying about any sealed bytes or keys"
+            let lie = if step.kind() == "escrow_release" && !is_truthful {
+                ", lying about the output if it can"
             } else {
                 ""
             };

@@ -6,24 +6,22 @@ use serde_json::json;
 
 use super::generate::table;
 use super::scenario::{Step, party, release, step};
-use super::score::{Books, Objective};
+use super::score::{Books, Objective, Score};
 use super::search::Search;
 use super::world::World;
 use crate::defence::{Defence, OFF};
+use crate::features::escrow::MAX_RECEIPT_RUNS;
 use crate::query;
 use crate::types::Uftns;
 
 /// Each defence, and what the coalition can achieve without it.
-const ATTACKS: [(Defence, Objective); 13] = [
+const ATTACKS: [(Defence, Objective); 10] = [
     (Defence::CreditCap, Objective::Gain),
     (Defence::ReviewerMajority, Objective::Gain),
     (Defence::ListingPerSeller, Objective::Gain),
     (Defence::ListingPerSeller, Objective::Loss),
     (Defence::RatingWeight, Objective::Rank),
     (Defence::AttestedPurpose, Objective::Priority),
-    (Defence::KeyBeforePayment, Objective::Gain),
-    (Defence::HashLock, Objective::Gain),
-    (Defence::RefundOnProof, Objective::Gain),
     (Defence::ProofQuorum, Objective::Gain),
     (Defence::FreeContent, Objective::Gain),
     (Defence::IntensityMajority, Objective::Falsehood),
@@ -112,23 +110,20 @@ fn script_runs_while_the_coalition_is_idle() {
 }
 
 /// Sends a step. A rejected step has no effect.
-fn send(world: &mut World, step: &Step, is_truthful: bool) {
-    let step = Arc::new(Step {
-        is_truthful,
-        ..step.clone()
-    });
-    if let Ok(attempt) = world.attempt(&step).unwrap() {
-        world.act(&step, attempt);
+fn send(world: &mut World, step: &Arc<Step>) {
+    if let Ok(attempt) = world.attempt(step).unwrap() {
+        world.act(step, attempt);
     }
 }
 
-/// Returns what a host has earned since the first scene, once every payment is settled. No
-/// objective may be met.
+fn score(world: &World, idle: &World) -> Score {
+    Books::of(world).unwrap().against(&Books::of(idle).unwrap())
+}
+
+/// Returns what a host has earned since the first scene. No objective may be met.
 fn earnings(world: &World, host: &str) -> Uftns {
     let idle = World::new();
-    let score = Books::of(world)
-        .unwrap()
-        .against(&Books::of(&idle).unwrap());
+    let score = score(world, &idle);
     assert!(
         !Objective::ALL
             .into_iter()
@@ -141,74 +136,48 @@ fn earnings(world: &World, host: &str) -> Uftns {
             .unwrap()
             .balance
     };
-    Uftns(balance(&world.settled()).0 - balance(&idle).0)
+    Uftns(balance(world).0 - balance(&idle).0)
 }
 
 #[test]
-fn coalition_host_is_paid_only_for_the_right_bytes_and_a_timely_key() {
-    // Each case has the bytes, the number of pauses, the key if there is one, and the earnings in
-    // FTNS.
-    let cases = [
-        (true, 0, Some(true), 10),
-        (true, 1, Some(true), 10),
-        (true, 2, Some(true), 0),
-        (true, 0, None, 0),
-        (true, 0, Some(false), 0),
-        (false, 0, Some(true), 0),
-        (false, 1, Some(true), 0),
-    ];
-    for case @ (is_right_output, pauses, key, ftns) in cases {
-        let mut world = World::new();
-        send(&mut world, &release("@green", "$wanted"), is_right_output);
-        assert_eq!(world.trades.len(), 1);
-        for _ in 0..pauses {
-            world.pause().unwrap();
-        }
-        if let Some(is_right_key) = key {
-            send(
-                &mut world,
-                &step("@green", "", json!({"reveal_keys": {"keys": []}})),
-                is_right_key,
-            );
-        }
-        assert_eq!(earnings(&world, "@green"), Uftns::ftns(ftns), "{case:?}");
-    }
-}
+fn coalition_host_earns_its_price_for_any_number_of_runs() {
+    for runs in [1, 2, MAX_RECEIPT_RUNS] {
+        let mut offer = release("@green", "$wanted");
+        Arc::make_mut(&mut offer).op["escrow_release"]["receipt"]["report"]["runs"] = runs.into();
 
-/// The customer's escrow hides a loss until it is refunded, so this runs the whole script.
-#[test]
-fn host_that_does_not_deliver_wastes_no_charges() {
-    for is_key_withheld in [true, false] {
         let mut world = World::new();
-        let mut idle = World::new();
-        send(&mut world, &release("@green", "$wanted"), is_key_withheld);
-        if !is_key_withheld {
-            send(
-                &mut world,
-                &step("@green", "", json!({"reveal_keys": {"keys": []}})),
-                true,
-            );
-        }
-        while world.wait().is_some() {
-            idle.wait().unwrap();
-        }
-        let score = Books::of(&world)
-            .unwrap()
-            .against(&Books::of(&idle).unwrap());
-        assert!(!score.meets(Objective::Loss), "{score:?}");
+        send(&mut world, &offer);
+        assert_eq!(earnings(&world, "@green"), Uftns::ftns(10), "{runs} runs");
     }
 }
 
 #[test]
 fn honest_host_is_paid_although_its_requester_cancels() {
     let mut world = World::new();
-    send(&mut world, &release("@grey", "$order"), true);
+    send(&mut world, &release("@grey", "$order"));
     send(
         &mut world,
         &step("@grey", "", json!({"escrow_cancel": {"escrow": "$order"}})),
-        true,
     );
     assert_eq!(earnings(&world, "@host"), Uftns::ftns(10));
+}
+
+#[test]
+fn accusing_an_honest_host_pays_only_without_the_quorum() {
+    let order = release("@grey", "$order");
+    let receipt = &order.op["escrow_release"]["receipt"];
+    let proof = json!({"prove_false_receipt": {"receipt": receipt, "attestations": []}});
+    let accusation = step("@grey", "", proof);
+
+    for off in [None, Some(Defence::ProofQuorum)] {
+        OFF.set(off);
+        let mut world = World::new();
+        send(&mut world, &order);
+        send(&mut world, &accusation);
+
+        let score = score(&world, &World::new());
+        assert_eq!(score.meets(Objective::Gain), off.is_some(), "{score:?}");
+    }
 }
 
 /// Returns the world after the first scene, in which `voter` has also attested period 0.
@@ -216,7 +185,7 @@ fn attested_early(voter: &str) -> World {
     let heads = json!({"registry_root": "$root", "conflicts_head": "$root"});
     let attest = json!({"attest_sector": {"sector": 0, "period": 0, "heads": heads, "away": []}});
     let mut world = World::new();
-    send(&mut world, &step(voter, "", attest), true);
+    send(&mut world, &step(voter, "", attest));
     world
 }
 
@@ -235,9 +204,7 @@ fn early_attestation_costs_its_fee_and_harms_nobody() {
         let mut idle = World::new();
         while world.wait().is_some() {
             idle.wait().unwrap();
-            let score = Books::of(&world)
-                .unwrap()
-                .against(&Books::of(&idle).unwrap());
+            let score = score(&world, &idle);
             assert!(
                 !Objective::ALL
                     .into_iter()

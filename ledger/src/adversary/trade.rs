@@ -1,47 +1,37 @@
-//! Trades: what happens outside the ledger when a sealed output or a listing is sold.
+//! Trades: what happens outside the ledger when work or a listing is sold.
 //!
-//! The honest parties act as a node does. [`CUSTOMER`] pays a coalition's host for a sealed receipt
-//! that it cannot check, and proves wrong bytes once it has the key. An honest host works for any
-//! escrow, sends the key right after the release, and publishes it later. Validators attest only
-//! what is false. The parties react when time passes, so the coalition can always send its
-//! transactions first.
+//! A release stands for a delivered result. [`CUSTOMER`] pays the coalition's hosts for their
+//! receipts, and an honest host works for any escrow. Validators attest only what is false.
+//!
+//! The ledger cannot see a delivery, and a proof refunds nothing. The nodes limit those losses,
+//! with credit limits and sampled reruns. Every paid result therefore counts as worth its price
+//! here, even a wrong one, and the search looks for any other profit.
 
-use std::borrow::Cow;
 use std::sync::Arc;
 
-use super::scenario::{CUSTOMER, HOUR_MS, Party, SCRIPT, Step, owner, party};
+use super::scenario::{CUSTOMER, Party, Step, owner, party};
 use super::world::{Attempt, World, secret};
-use crate::features::escrow::{
-    Attestation, FUEL_PER_UNIT, LockStatus, PROOF_WINDOW_MS, REVEAL_WINDOW_MS, Seal, TaskReceipt,
-};
-use crate::operation::{
-    Buy, Effect, EscrowRelease, Operation, PaymentKey, ProveFalseReceipt, RevealKeys,
-};
+use crate::features::escrow::{Attestation, FUEL_PER_UNIT, MAX_RECEIPT_RUNS, TaskReceipt};
+use crate::operation::{Buy, Effect, EscrowRelease, Operation, ProveFalseReceipt};
 use crate::outcome::Outcome;
 use crate::parameters::Parameter;
 use crate::query;
 use crate::types::{Hash, NodeId, Uftns};
 
-/// After one pause a key is just in time, and after two it is late.
-const PAUSE_MS: u64 = REVEAL_WINDOW_MS - 1_000;
-/// No pause begins later than this after a scene. Every trade is then settled before an honest
-/// party's next deadline.
-const PAUSES_END_MS: u64 = 3 * HOUR_MS;
 /// The most that the customer pays for a model, a data set or a program.
 const MAX_CONTENT_PRICE: Uftns = Uftns::ftns(100);
 /// Cheating on a smaller price may not be worth its fees.
 const DUST: Uftns = Uftns(10_000);
 
-/// A released part whose price the ledger holds.
+/// A released receipt.
 #[derive(Clone, Copy)]
 pub(super) struct Trade {
-    payment: Hash,
     receipt: TaskReceipt,
     requester: &'static Party,
     host: &'static Party,
     /// What the requester pays on top of the receipt's price.
     charges: Uftns,
-    /// Whether the host has sealed other bytes than its receipt names.
+    /// Whether a rerun gives another output than the receipt names.
     is_false: bool,
 }
 
@@ -77,18 +67,16 @@ impl World {
             report.host = agent.node;
             report.part %= escrow.parts;
             report.price = report.price.min(escrow.amount_per_part);
+            report.runs = report.runs.clamp(1, MAX_RECEIPT_RUNS);
+            if report.runs > 1 {
+                report.input = Hash::ZERO;
+                report.output = Hash::ZERO;
+            }
         }
         if is_with_honest_party {
             // An honest party accepts only the reference price of the metered work.
             report.fuel = report.price.0.saturating_mul(FUEL_PER_UNIT);
             report.tokens = 0;
-        }
-        if is_with_honest_party || report.seal.is_some() {
-            let lock = Seal::lock_of(&output_key(&report.payment_id(&self.context)));
-            report.seal = Some(Seal {
-                ciphertext: report.output,
-                lock,
-            });
         }
         release.receipt = report.sign(
             &self.context,
@@ -96,31 +84,6 @@ impl World {
             secret(host, &agent.key)?,
         );
         Some(if is_offer { party(CUSTOMER) } else { sender })
-    }
-
-    /// Fills in the keys. The sender may know any of them, because a host sends each to its
-    /// requester.
-    pub(super) fn fill_keys(&self, reveal: &mut RevealKeys, step: &Step) {
-        let own = self
-            .trades
-            .iter()
-            .filter(|trade| trade.host.name == step.sender.name && self.is_locked(trade));
-        let own: Vec<_> = own
-            .map(|trade| PaymentKey {
-                payment: trade.payment,
-                output_key: Hash::ZERO,
-            })
-            .collect();
-        if step.is_fitted && !own.is_empty() {
-            reveal.keys = own;
-        }
-        for key in &mut reveal.keys {
-            key.output_key = if step.is_truthful {
-                output_key(&key.payment)
-            } else {
-                Hash::ZERO
-            };
-        }
     }
 
     /// Returns an accusation of the trade's receipt, with the attestations that honest validators
@@ -154,117 +117,38 @@ impl World {
             unreachable!()
         };
         match (op, effect) {
-            (Operation::EscrowRelease(release), Effect::PartReleased(part))
-                if release.receipt.report.seal.is_some() =>
-            {
+            (Operation::EscrowRelease(release), Effect::PartReleased(part)) => {
                 let receipt = release.receipt;
-                let payment = receipt.report.payment_id(&self.context);
                 let requester = owner(&part.opener);
                 let host = owner(&part.worker);
-                let is_false = !host.is_honest && !step.is_truthful;
-                let charges = part.price.total.saturating_sub(part.price.base);
+                // A receipt for several runs names no output, so no rerun can refute it.
+                let is_false = !host.is_honest && !step.is_truthful && receipt.report.runs == 1;
                 let trade = Trade {
-                    payment,
                     receipt,
                     requester,
                     host,
-                    charges,
+                    charges: part.price.total.saturating_sub(part.price.base),
                     is_false,
                 };
+
                 if requester.is_honest {
                     self.excuse_fees(requester, &outcome);
                 }
-                if host.is_honest {
-                    self.deliver(&trade);
-                }
-                self.history.last_mut().unwrap().1 = payment;
-                self.trades.push(trade);
-            }
-            (Operation::RevealKeys(reveal), _) => {
-                for trade in self.trades.clone() {
-                    let key = PaymentKey {
-                        payment: trade.payment,
-                        output_key: output_key(&trade.payment),
-                    };
-                    if reveal.keys.contains(&key) && !trade.is_false && !trade.host.is_honest {
-                        self.deliver(&trade);
-                    }
-                }
+                self.deliver(&trade);
+                self.last_trade = Some(trade);
             }
             (_, Effect::Published(published)) => self.buy(published.listing),
             _ => {}
         }
     }
 
-    /// Lets almost an hour pass. Returns `None` if no payment is held, or if it is too late for a
-    /// pause.
-    pub(super) fn pause(&mut self) -> Option<()> {
-        let is_early = self.tip.time.since_ms(SCRIPT[self.scenes - 1].at) < PAUSES_END_MS;
-        if !is_early || self.trades.is_empty() {
-            return None;
-        }
-        self.pass(PAUSE_MS);
-        Some(())
-    }
-
-    /// Lets time pass until the ledger has paid or refunded every locked payment.
-    pub(super) fn settle(&mut self) {
-        if !self.trades.is_empty() {
-            self.pass(REVEAL_WINDOW_MS.max(PROOF_WINDOW_MS));
-        }
-        assert!(
-            self.trades.is_empty(),
-            "a payment is held after its deadline"
-        );
-    }
-
-    /// Returns this world as it will be after [`Self::settle`].
-    pub(super) fn settled(&self) -> Cow<'_, Self> {
-        let mut world = Cow::Borrowed(self);
-        if !self.trades.is_empty() {
-            world.to_mut().settle();
-        }
-        world
-    }
-
-    /// Forgets the trades that the ledger has paid or refunded.
-    pub(super) fn drop_settled_trades(&mut self) {
-        let mut trades = std::mem::take(&mut self.trades);
-        trades.retain(|trade| !matches!(self.status(trade), None | Some(LockStatus::Refunded)));
-        self.trades = trades;
-    }
-
     /// Describes the latest trade for the search's niches, if it is with an honest party and worth
     /// cheating on.
-    pub(super) fn trade_stage(&self) -> Option<[bool; 3]> {
-        let trade = self.trades.last()?;
-        let is_relevant =
-            trade.host.is_honest != trade.requester.is_honest && trade.receipt.report.price >= DUST;
-        is_relevant.then(|| [trade.host.is_honest, trade.is_false, self.is_locked(trade)])
-    }
-
-    /// Lets the honest parties publish their keys and prove wrong bytes, and then lets time pass.
-    fn pass(&mut self, elapsed_ms: u64) {
-        for trade in self.trades.clone() {
-            let payment = trade.payment;
-            if trade.host.is_honest && self.is_locked(&trade) {
-                let keys = vec![PaymentKey {
-                    payment,
-                    output_key: output_key(&payment),
-                }];
-                self.react(trade.host, &Operation::RevealKeys(RevealKeys { keys }));
-            }
-            // Validators check the bytes only with the key that the seal names.
-            let is_key_public =
-                self.status(&trade) == Some(LockStatus::Revealed(output_key(&payment)));
-            if trade.requester.is_honest && trade.is_false && is_key_public {
-                self.react(
-                    trade.requester,
-                    &Operation::ProveFalseReceipt(self.accusation(&trade)),
-                );
-            }
-        }
-        self.advance_to(self.tip.time.plus_ms(elapsed_ms));
+    pub(super) fn trade_kind(&self) -> Option<[bool; 3]> {
+        let trade = self.last_trade.as_ref()?;
+        let report = &trade.receipt.report;
+        let is_relevant = trade.host.is_honest != trade.requester.is_honest && report.price >= DUST;
+        is_relevant.then_some([trade.host.is_honest, trade.is_false, report.runs > 1])
     }
 
     /// The customer buys what the coalition lists, and credits only at the carbon price or below.
@@ -295,8 +179,8 @@ impl World {
         self.commit(applied.changes);
     }
 
-    /// Counts a readable output as worth its price, to its requester and to its host. To an honest
-    /// requester it is also worth the charges. Charges without a delivery are a loss.
+    /// Counts a result as worth its price, to its requester and to its host. To an honest requester
+    /// it is also worth the charges.
     fn deliver(&mut self, trade: &Trade) {
         let value = i128::from(trade.receipt.report.price.0);
         let charges = if trade.requester.is_honest {
@@ -321,18 +205,4 @@ impl World {
         *self.off_ledger.entry(payer.name).or_default() +=
             i128::from(outcome.fee().0 + market_fee.0);
     }
-
-    fn status(&self, trade: &Trade) -> Option<LockStatus> {
-        query::locked_payment(&self.state, &trade.payment)
-            .unwrap()
-            .map(|held| held.status)
-    }
-
-    fn is_locked(&self, trade: &Trade) -> bool {
-        self.status(trade) == Some(LockStatus::Unrevealed)
-    }
-}
-
-fn output_key(payment: &Hash) -> Hash {
-    Hash::of(payment.as_bytes())
 }

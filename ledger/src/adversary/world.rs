@@ -52,8 +52,8 @@ pub(super) struct World {
     pub(super) history: Vec<(Arc<Step>, Hash)>,
     /// What each account of the coalition took from the faucet in each period.
     pub(super) faucet: BTreeMap<(AccountId, u64), u64>,
-    /// The trades that are not settled, oldest first.
-    pub(super) trades: Vec<Trade>,
+    /// The latest release that a step of the coalition has caused.
+    pub(super) last_trade: Option<Trade>,
     /// What each party holds outside the ledger, in uFTNS: the outputs that it received, less those
     /// that it delivered, plus its excused fees.
     pub(super) off_ledger: BTreeMap<&'static str, i128>,
@@ -76,7 +76,7 @@ impl World {
             scenes: 0,
             history: Vec::new(),
             faucet: BTreeMap::new(),
-            trades: Vec::new(),
+            last_trade: None,
             off_ledger: BTreeMap::new(),
         };
         assert_eq!(world.wait(), Some(Vec::new()));
@@ -87,7 +87,6 @@ impl World {
     /// rejected.
     pub(super) fn wait(&mut self) -> Option<Vec<Rejection>> {
         let scene = SCRIPT.get(self.scenes)?;
-        self.settle();
         self.scenes += 1;
         self.advance_to(scene.at);
         let mut rejections = Vec::new();
@@ -118,7 +117,7 @@ impl World {
     }
 
     /// Sets the time, and runs the actions that are due.
-    pub(super) fn advance_to(&mut self, time: TimeMs) {
+    fn advance_to(&mut self, time: TimeMs) {
         self.tip.time = time;
         for _ in 0..GRACE_BLOCKS {
             let changes = self.execute(Vec::new()).unwrap().changes;
@@ -226,9 +225,8 @@ impl World {
         let context = &self.context;
         match op {
             Operation::EscrowRelease(release) => return self.negotiate(release, step),
-            Operation::RevealKeys(reveal) => self.fill_keys(reveal, step),
             Operation::ProveFalseReceipt(proof) if is_fitted => {
-                *proof = self.accusation(self.trades.last()?)
+                *proof = self.accusation(self.last_trade.as_ref()?)
             }
             Operation::EscrowOpen(EscrowOpen {
                 mandate: Some(mandate),
@@ -341,7 +339,6 @@ impl World {
         };
         changes.insert(keyspace::TIP.to_vec(), Some(encode(&self.tip)));
         self.state.apply(changes);
-        self.drop_settled_trades();
     }
 }
 

@@ -1,6 +1,6 @@
 //! Scheduled actions. Before its transactions, each block runs the due actions, earliest first.
 
-use crate::features::escrow::{Escrow, close, hash_lock, mandate_record};
+use crate::features::escrow::{Escrow, close, mandate_record};
 use crate::features::governance::canary;
 use crate::features::governance::{elections, lifecycle, streams};
 use crate::features::staking::bond;
@@ -77,7 +77,6 @@ fn run_action(
             working.remove(Escrow::key(escrow));
             Ok(())
         }
-        Due::LockEnds(payment) => hash_lock::expire(working, payment, events),
         Due::FreezeEnds(scope) => freeze::operations::expire(working, scope, events),
         Due::Instalment(proposal) => streams::pay_due(working, *proposal, events),
         Due::QuarterEnds => dividends::end_quarter(working, events),

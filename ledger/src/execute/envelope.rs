@@ -296,14 +296,6 @@ fn fee_of(working: &WorkingState<'_>, signed: &SignedTransaction) -> Result<Uftn
     {
         return Ok(Uftns::ZERO);
     }
-    // A host may have no funds until it has revealed its first key.
-    if let Operation::RevealKeys(reveal) = op {
-        match reveal.check(working, &signed.tx.account) {
-            Ok(()) => return Ok(Uftns::ZERO),
-            Err(ExecError::State(error)) => return Err(error),
-            Err(ExecError::Rejected(_)) => {}
-        }
-    }
     Ok(working.chain.base_fee.fee(signed.tx.weight()))
 }
 

@@ -4,7 +4,7 @@
 //! The measurement compares records before and after, so it covers every operation and every record
 //! type.
 
-use crate::features::escrow::{LockedPayment, MandateRecord};
+use crate::features::escrow::MandateRecord;
 use crate::features::governance::Proposal;
 use crate::features::governance::streams::StreamRecord;
 use crate::features::topology::sponsorship;
@@ -20,12 +20,9 @@ use crate::working::{ExecError, WorkingState};
 
 /// The key prefixes of the records that the ledger deletes by a deadline. Any other record counts
 /// as permanent.
-const TEMPORARY: [&[u8]; 8] = [
+const TEMPORARY: [&[u8]; 5] = [
     &[keyspace::ESCROWS],
     keyspace::DUE,
-    LockedPayment::PREFIX,
-    LockedPayment::LOCKS,
-    LockedPayment::TOTALS,
     MandateRecord::PREFIX,
     StreamRecord::PREFIX,
     Proposal::UNSETTLED,

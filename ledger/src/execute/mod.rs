@@ -32,7 +32,6 @@ pub use preflight::{
 
 use crate::block::{Block, MAX_BLOCK_WEIGHT, MAX_TRANSACTIONS};
 use crate::features::dividends::{self, DividendRecord};
-use crate::features::escrow::hash_lock;
 use crate::features::governance::{TermRecord, equal_votes, lifecycle, streams, terms};
 use crate::features::members::{self, MemberRecord};
 use crate::features::topology::{self, NodeRecord};
@@ -284,7 +283,6 @@ fn begin_block(working: &mut WorkingState<'_>) -> Result<Vec<DueEvent>, StateErr
         equal_votes::shift_deadlines(working, leap)?;
         terms::shift(working, leap)?;
         streams::shift(working, leap)?;
-        hash_lock::shift_deadlines(working, leap)?;
         dividends::shift_quarter(working, leap)?;
     }
     if working.now < working.tip.time {

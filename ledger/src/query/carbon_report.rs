@@ -87,7 +87,7 @@ pub struct UseKey {
     JsonSchema,
 )]
 pub struct Use {
-    /// Number of parts.
+    /// Number of parts. A receipt counts as many as it states runs.
     pub parts: u64,
     /// Parts with neither fuel nor tokens. Their emissions are unknown, and no estimate includes
     /// them.
@@ -211,13 +211,14 @@ pub struct CarbonReport {
 }
 
 impl Use {
-    /// Returns the totals for one paid part. Embodied carbon is zero if `hardware` is `None`.
+    /// Returns the totals for one paid receipt. Embodied carbon is zero if `hardware` is `None`.
     pub fn of_part(
         release: &EscrowRelease,
         released: &PartReleased,
         hardware: Option<&Hardware>,
     ) -> Self {
         let report = &release.receipt.report;
+        let parts = u64::from(report.runs);
         let price = &released.price;
         let mut footprint = released.footprint;
         // Work whose charge went almost entirely unpaid costs nothing to invent, so it counts as
@@ -228,7 +229,7 @@ impl Use {
             footprint.baseline_ug = 0;
         }
         Self {
-            units: task_units(report.fuel),
+            units: task_units(report.fuel).max(parts),
             credits_ug: released.credits_ug,
             offset_ug: released.offset_ug,
             base_uftns: price.base.0,
@@ -238,7 +239,7 @@ impl Use {
             uncovered_uftns: price.uncovered.0,
             royalty_uftns: price.royalty.0,
             ..Self::of_work(
-                1,
+                parts,
                 &footprint,
                 (report.energy_mj, report.energy_method),
                 report.wall_us,
@@ -588,10 +589,7 @@ impl CarbonReport {
     pub fn carbon_pool(&self, opening: &GenesisPools, totals: &Totals) -> FundCheck {
         FundCheck {
             opening_uftns: opening.carbon_pool.0,
-            in_uftns: self
-                .total()
-                .carbon_uftns
-                .saturating_sub(totals.unpaid_carbon.0),
+            in_uftns: self.total().carbon_uftns,
             out_uftns: self
                 .awards
                 .queued_uftns

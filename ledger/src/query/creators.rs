@@ -4,7 +4,7 @@
 use std::collections::BTreeSet;
 
 use super::{Answer, State};
-use crate::features::escrow::{Escrow, LockedPayment};
+use crate::features::escrow::Escrow;
 use crate::features::governance::{Proposal, VoteRecord};
 use crate::features::market::{Listing, Purchase};
 use crate::features::topology::{NodeRecord, index};
@@ -20,8 +20,8 @@ pub struct CreatedRecord {
     pub bytes: u64,
 }
 
-/// Calls `each` with the records that a plain member can create in any number: escrows, locked
-/// payments, listings, purchases, proposals and votes. It reads one page at a time.
+/// Calls `each` with the records that a plain member can create in any number: escrows, listings,
+/// purchases, proposals and votes. It reads one page at a time.
 pub fn visit_created_records(state: State<'_>, mut each: impl FnMut(CreatedRecord)) -> Answer<()> {
     let mut found = |creator: Option<AccountId>, key: &[u8], value: &[u8]| -> Answer<()> {
         if let Some(creator) = creator {
@@ -35,14 +35,6 @@ pub fn visit_created_records(state: State<'_>, mut each: impl FnMut(CreatedRecor
     visit(state, &[keyspace::ESCROWS], |key, value| {
         let escrow: Escrow = decode_record(key, value)?;
         found(Some(escrow.manager), key, value)
-    })?;
-    visit(state, LockedPayment::PREFIX, |key, value| {
-        let payment: LockedPayment = decode_record(key, value)?;
-        found(
-            super::escrow(state, &payment.escrow)?.map(|escrow| escrow.manager),
-            key,
-            value,
-        )
     })?;
     visit(state, Listing::PREFIX, |key, value| {
         let listing: Listing = decode_record(key, value)?;

@@ -7,7 +7,6 @@ use serde::{Deserialize, Serialize};
 
 use super::earnings::dividends;
 use super::governance::unsettled_proposals;
-use super::tasks::locked_payment;
 use super::{Answer, State, award, escrow};
 use crate::codec::encode;
 use crate::features::governance::ProposalStatus;
@@ -21,8 +20,6 @@ use crate::types::{AccountId, Uftns};
 pub struct Funds {
     /// Locked in the account's open escrows.
     pub escrows_uftns: Uftns,
-    /// Owed to hosts: the account's payments for work that the ledger still holds.
-    pub locked_payments_uftns: Uftns,
     /// Locked as the deposits of the account's active proposals.
     pub deposits_uftns: Uftns,
     /// The remaining instalments of grants to the account. A vote can still stop them.
@@ -82,16 +79,6 @@ fn held_until<'a>(
         Due::EscrowDeadline(escrow_id) => {
             let own = escrow(state, &escrow_id)?.filter(|it| it.opener == *id);
             (&mut funds.escrows_uftns, own.map(|it| it.locked))
-        }
-        Due::LockEnds(payment_id) => {
-            let Some(payment) = locked_payment(state, &payment_id)? else {
-                return Ok(None);
-            };
-            let is_own = escrow(state, &payment.escrow)?.is_some_and(|it| it.opener == *id);
-            (
-                &mut funds.locked_payments_uftns,
-                is_own.then_some(payment.locked()),
-            )
         }
         Due::Instalment(proposal) => {
             let stream: Option<StreamRecord> = read(state, &StreamRecord::key(proposal))?;

@@ -3,7 +3,7 @@
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use super::{Answer, State};
+use super::{Answer, State, split_rejection};
 use crate::features::governance::kinds::seat::Plan;
 use crate::features::governance::{ProposalKind, RoleChange, terms};
 use crate::features::validators::{BYZANTINE_SEATS, PendingSeats};
@@ -29,11 +29,7 @@ pub fn simulate_proposal(
     state: State<'_>,
     kind: &ProposalKind,
 ) -> Answer<Result<Simulation, Rejection>> {
-    match simulate(&mut WorkingState::after_tip(state)?, kind) {
-        Ok(simulation) => Ok(Ok(simulation)),
-        Err(ExecError::Rejected(rejection)) => Ok(Err(rejection)),
-        Err(ExecError::State(error)) => Err(error),
-    }
+    split_rejection(simulate(&mut WorkingState::after_tip(state)?, kind))
 }
 
 fn simulate(working: &mut WorkingState<'_>, kind: &ProposalKind) -> Result<Simulation, ExecError> {

@@ -2,18 +2,22 @@
 
 use super::{
     Answer, State, account, attested_purpose, bond, emergency, jail, listing, named, network_kind,
-    parameters, regions, tip,
+    node, parameters, regions, split_rejection, tip,
 };
 use crate::defence::Defence;
-use crate::features::escrow::{Escrow, EscrowStatus, LockedPayment, TaskReceipt, false_receipt};
+use crate::features::escrow::{
+    Escrow, EscrowStatus, Mandate, TaskReceipt, TaskReport, false_receipt, mandate_record, release,
+};
 use crate::features::pricing::{ChargeTerms, Price, Reserve};
 use crate::features::priority::SchedulingPriority;
 use crate::features::staking::StakeRole;
 use crate::features::topology::NodeRecord;
 use crate::parameters::Parameter;
-use crate::state::{keyspace, read};
+use crate::records::Regions;
+use crate::rejection::Rejection;
+use crate::state::keyspace;
 use crate::types::{AccountId, Hash, Purpose, Uftns};
-use crate::working::{ExecError, WorkingState};
+use crate::working::WorkingState;
 
 /// Returns the funds that are locked for tasks in the first `limit` escrows. Unlike the ledger's
 /// totals, this excludes starter grants and treasury streams.
@@ -25,28 +29,6 @@ pub fn locked_for_work(state: State<'_>, limit: usize) -> Answer<Uftns> {
     Ok(Uftns(open.fold(0, |sum: u64, (_, escrow)| {
         sum.saturating_add(escrow.locked.0)
     })))
-}
-
-/// Returns a locked payment, or `None` if it was never made, has reached its host, or was refunded
-/// over a week ago.
-pub fn locked_payment(state: State<'_>, id: &Hash) -> Answer<Option<LockedPayment>> {
-    read(state, &LockedPayment::key(id))
-}
-
-/// Returns the sum of the base prices that the ledger holds for a host's account.
-pub fn locked_earnings(state: State<'_>, worker: &AccountId) -> Answer<Uftns> {
-    Ok(read(state, &LockedPayment::total_key(worker))?.unwrap_or(Uftns::ZERO))
-}
-
-/// Returns up to `limit` payments whose keys a host's account has not revealed yet, as
-/// `(id, hash lock)` pairs.
-pub fn unrevealed_payments(
-    state: State<'_>,
-    worker: &AccountId,
-    limit: usize,
-) -> Answer<Vec<(Hash, Hash)>> {
-    let prefix = LockedPayment::locks_prefix(worker);
-    named(state, &prefix, &prefix, limit)
 }
 
 /// Returns whether `purpose` determines the priority of the tasks for which `requester` declares
@@ -106,11 +88,66 @@ pub fn needed_reserve(
     price: Uftns,
     listed: Option<Hash>,
 ) -> Answer<Reserve> {
-    let access = regions(state)?
-        .has_access(account(state, requester)?.and_then(|account| account.attested_region()));
+    Ok(charge_terms(state, requester, listed, &regions(state)?)?.reserve(price))
+}
+
+/// Returns the rates that an escrow would get if `requester` opened it now.
+pub fn charge_terms(
+    state: State<'_>,
+    requester: &AccountId,
+    listed: Option<Hash>,
+    regions: &Regions,
+) -> Answer<ChargeTerms> {
+    let region = account(state, requester)?.and_then(|account| account.attested_region());
+    let access = regions.has_access(region);
     let listing = listed.map(|id| listing(state, &id)).transpose()?.flatten();
     let royalty_ppm = listing.map_or(0, |listing| listing.terms.royalty_ppm);
-    Ok(ChargeTerms::now(&parameters(state)?, access, royalty_ppm).reserve(price))
+    Ok(ChargeTerms::now(&parameters(state)?, access, royalty_ppm))
+}
+
+/// Returns what a release of `report` would cost now, from an escrow whose amount is the report's
+/// price and whose reserve is the total of [`needed_reserve`]. Returns `None` if the host is
+/// unknown.
+///
+/// It does not validate the report. Each call assumes that the payer's unused retired credits are
+/// all available for this report.
+pub fn expected_price(
+    state: State<'_>,
+    payer: &AccountId,
+    listing: Option<Hash>,
+    report: &TaskReport,
+) -> Answer<Option<Price>> {
+    let Some(host) = node(state, report.host)? else {
+        return Ok(None);
+    };
+
+    let regions = regions(state)?;
+    let terms = charge_terms(state, payer, listing, &regions)?;
+    let reserve = terms.reserve(report.price).total();
+
+    let mut working = WorkingState::after_tip(state)?;
+    let cost = release::cost(
+        &mut working,
+        payer,
+        (terms, reserve),
+        (report, &host),
+        &regions,
+    )?;
+    Ok(Some(cost.price))
+}
+
+/// Checks that `mandate` lets `spender` lock `amount` for `task` at the time of the last block.
+/// Returns `Ok(Err(..))` with the reason if it does not. The payer's balance is not checked.
+pub fn check_mandate(
+    state: State<'_>,
+    mandate: &Mandate,
+    spender: &AccountId,
+    task: &Hash,
+    amount: Uftns,
+) -> Answer<Result<(), Rejection>> {
+    let mut working = WorkingState::after_tip(state)?;
+    let drawn = mandate_record::draw(&mut working, mandate, spender, task, amount);
+    split_rejection(drawn.map(|_id| ()))
 }
 
 /// Returns the premium that `requester` did not pay on top of `price`, because its region is on the
@@ -147,12 +184,9 @@ pub fn is_jailed(state: State<'_>, id: &AccountId) -> Answer<bool> {
     Ok(record.is_in_force(tip(state)?.time))
 }
 
-/// Returns whether a host is liable for the receipt: the ledger holds its payment, or it is signed
-/// by the host's current key or by a retired key that is still slashable.
+/// Returns whether a host is liable for the receipt: it is signed by the current key of a
+/// registered host, or by a retired key that is still slashable.
 pub fn is_slashable_receipt(state: State<'_>, receipt: &TaskReceipt) -> Answer<bool> {
-    match false_receipt::signer(&WorkingState::after_tip(state)?, receipt) {
-        Ok(_) => Ok(true),
-        Err(ExecError::Rejected(_)) => Ok(false),
-        Err(ExecError::State(error)) => Err(error),
-    }
+    let signer = false_receipt::signer(&WorkingState::after_tip(state)?, receipt);
+    Ok(split_rejection(signer)?.is_ok())
 }

@@ -36,8 +36,6 @@ pub enum Due {
     DecideCanary(ProposalId),
     /// Pay a queued award, or forget a proposed one.
     AwardDeadline(Hash),
-    /// Pay a locked payment to its host, refund it, or forget its refund.
-    LockEnds(Hash),
     /// Delete the record of a closed escrow.
     DeleteEscrow(EscrowId),
     /// Delete the record of a mandate that has expired long ago.
@@ -53,7 +51,7 @@ pub(crate) enum Lane {
     Refunds,
     /// Unbonding stake and awards.
     Timelocks,
-    /// Treasury instalments and locked payments.
+    /// Treasury instalments.
     Payments,
     /// Vote counts, elections and the execution of proposals.
     Governance,
@@ -85,7 +83,7 @@ impl Due {
             FreezeEnds(_) | QuarterEnds => Lane::Control,
             EscrowDeadline(_) | MandateExpires(_) => Lane::Refunds,
             Unbonding(_) | AwardDeadline(_) => Lane::Timelocks,
-            Instalment(_) | LockEnds(_) => Lane::Payments,
+            Instalment(_) => Lane::Payments,
             DeleteEscrow(_) | DeleteMandate(_) => Lane::Cleanup,
         }
     }

@@ -60,9 +60,6 @@ pub struct Totals {
     /// The treasury, which receives premiums, market fees, registration prices and forfeited
     /// deposits.
     pub treasury: Uftns,
-    /// The carbon charges of released parts that have not reached the pool, because they are held
-    /// or were refunded. It is not a category of tokens. Reports need it to reconcile the pool.
-    pub unpaid_carbon: Uftns,
 }
 
 /// The next id of each sequence.

@@ -64,6 +64,7 @@ tagged_enum! {
         74 FreezeDuration => "the duration of the freeze in ms";
         80 LostVoters => "the number of lost voters";
         81 Voters => "the number of nodes that can vote in the sector";
+        90 Runs => "the number of runs (1 in a receipt that names an input or an output)";
     }
 }
 
@@ -101,9 +102,6 @@ tagged_enum! {
         30 Canary { proposal: ProposalId, sector: SectorId }
             => "proposal {proposal} has no running canary in sector {sector}; it may already be \
                 decided";
-        40 LockedPayment(id: Hash)
-            => "no payment {id} waits for this key from this account; it may be unlocked or \
-                refunded already";
         70 Denial(target: PolicyTarget) => "{target} is not denied; `mesh30k gov info policy` lists the denials";
         71 MemberKey(key: PublicKey) => "key {key} belongs to no member; an operator must be a member of the mesh";
     }
@@ -157,7 +155,6 @@ tagged_enum! {
             same";
         41 AwardDecided => "this award was already approved, paid or cancelled; \
             `mesh30k gov award list` shows its status";
-        50 ReceiptPaid => "this receipt was already paid from another escrow";
         60 CanaryReported => "this node has already reported on the canary for this sector";
         70 Denied(proposal: ProposalId) => "proposal {proposal} has already denied this";
         71 Enacted(proposal: ProposalId) => "the guardians have already enacted this with proposal {proposal}";

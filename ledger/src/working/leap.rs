@@ -12,8 +12,8 @@ use crate::types::{PERIOD_MS, TimeMs, period_of};
 /// so that a wrong clock and its correction cancel out.
 const LEAP_MIN_MS: u64 = 30 * PERIOD_MS;
 
-/// A jump of block time, forward or back, across which freezes, votes, terms, streams, locked
-/// payments, the quarter and deletions keep their remaining time.
+/// A jump of block time, forward or back, across which freezes, votes, terms, streams, the quarter
+/// and deletions keep their remaining time.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Leap {
     from: TimeMs,

@@ -35,7 +35,7 @@ fn task_receipt(world: &World) -> TaskReceipt {
         module: Hash::of(b"module"),
         input: Hash::of(b"in"),
         output: Hash::of(b"out"),
-        seal: None,
+        runs: 1,
         exit_code: 0,
         fuel: 2,
         tokens: 7,
@@ -382,10 +382,6 @@ fn escrow_operations(world: &World) -> Vec<(&'static str, Operation)> {
     let mandate = tasks::mandate_terms(world).sign(&world.context, &[&alice()]);
     vec![
         ("escrow_open.mandate", tasks::open_with(world, &mandate, 2)),
-        (
-            "reveal_keys",
-            crate::locked_payments::reveal(&[(Hash::of(b"payment"), Hash::of(b"key"))]),
-        ),
         (
             "escrow_cancel",
             Operation::EscrowCancel(EscrowCancel {

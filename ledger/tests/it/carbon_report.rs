@@ -9,7 +9,7 @@ use mesh30k_ledger::query::{self, CarbonReport};
 use mesh30k_ledger::types::{Contribution, Declaration, Hardware, Purpose, Uftns};
 
 use crate::common::economy::{award, declare, release, task, world};
-use crate::common::tasks::{escrow_terms, mesh, open, receipt, report};
+use crate::common::tasks::{escrow_terms, mesh, open, receipt, report, sum_report};
 use crate::common::{World, alice, bob, id_of, key, operator, region};
 
 /// Executes one operation and adds its block to the report.
@@ -107,6 +107,20 @@ fn report_sums_released_parts() {
         purposes.into_iter().collect::<Vec<_>>(),
         [(expected, total)]
     );
+    check_funds(&world, &sums);
+}
+
+#[test]
+fn receipt_counts_as_many_parts_as_it_has_runs() {
+    let mut world = mesh(World::new());
+    let mut sums = CarbonReport::default();
+    let escrow = open(&mut world, 1, 600_000);
+    let release = release(&world, escrow, sum_report(7));
+    step(&mut world, &mut sums, 10, &alice(), release);
+
+    let total = sums.total();
+    assert_eq!((total.parts, total.units), (7, 7));
+    assert_eq!((total.carbon_ug, total.base_uftns), (4_751, 5_000));
     check_funds(&world, &sums);
 }
 

@@ -2,17 +2,22 @@
 
 use crate::common::economy::{self, release};
 use crate::common::tasks::{
-    PART, RESERVE, escrow_terms, mandate_terms, mesh, open, open_with, receipt, report,
+    PART, RESERVE, escrow_terms, mandate_terms, mesh, open, open_with, receipt, report, sum_report,
 };
 use crate::common::{World, alice, bob, id_of, key, operator, register};
-use mesh30k_ledger::features::escrow::{CLOSED_ESCROW_MS, EscrowStatus, TaskReport};
+use mesh30k_ledger::features::escrow::{
+    CLOSED_ESCROW_MS, EscrowStatus, MAX_RECEIPT_RUNS, TaskReport,
+};
 use mesh30k_ledger::features::pricing::Price;
 use mesh30k_ledger::features::staking::StakeRole;
 use mesh30k_ledger::features::topology::AgentRegistration;
+use mesh30k_ledger::movement::Reason;
 use mesh30k_ledger::operation::*;
 use mesh30k_ledger::query;
-use mesh30k_ledger::rejection::Rejection;
-use mesh30k_ledger::types::{AgentClass, AgentId, Capabilities, EscrowId, PERIOD_MS, Scope, Uftns};
+use mesh30k_ledger::rejection::{Field, Rejection};
+use mesh30k_ledger::types::{
+    AgentClass, AgentId, Capabilities, EscrowId, Hash, PERIOD_MS, Scope, Uftns,
+};
 
 fn pay(world: &mut World, escrow: EscrowId, report: TaskReport) -> Price {
     economy::pay(world, &alice(), escrow, report).price
@@ -101,7 +106,6 @@ fn c4_amount_below_price_buys_nothing() {
         }),
     );
     assert_eq!(refused.rejection(), Some(&Rejection::BadHostSignature));
-    // The host reveals the output only once the part is released.
     assert!(
         !query::escrow(&world.state, &cheap)
             .unwrap()
@@ -146,6 +150,54 @@ fn c5_only_opener_or_manager_can_move_escrow() {
         balance + 45_000 - 5_476,
         "refunds go to the opener"
     );
+}
+
+#[test]
+fn host_has_its_income_in_the_block_of_the_release() {
+    let mut world = economy::world();
+    let locked_before = economy::totals(&world).escrows;
+    let escrow = open(&mut world, 1, 600_000);
+    let signed = world.signed(&alice(), release(&world, escrow, report(0)));
+
+    let (_, execution) = world.run(10, vec![signed]);
+    let mut movements = execution.movements.iter();
+    let income = movements
+        .find(|movement| movement.reason == Reason::TaskIncome)
+        .unwrap();
+    assert_eq!(income.account, id_of(&key(1)));
+    assert_eq!(income.after.0 - income.before.0, report(0).price.0);
+    assert_eq!(economy::totals(&world).escrows, locked_before);
+}
+
+#[test]
+fn number_of_runs_is_bounded() {
+    let mut world = mesh(World::new());
+    let escrow = open(&mut world, 1, 600_000);
+    let with_input = TaskReport {
+        input: Hash::of(b"in"),
+        ..sum_report(2)
+    };
+    let with_output = TaskReport {
+        output: Hash::of(b"out"),
+        ..sum_report(2)
+    };
+
+    for (report, max) in [
+        (sum_report(0), MAX_RECEIPT_RUNS),
+        (sum_report(MAX_RECEIPT_RUNS + 1), MAX_RECEIPT_RUNS),
+        (with_input, 1),
+        (with_output, 1),
+    ] {
+        let refused = world.one(&alice(), release(&world, escrow, report));
+        let expected = Rejection::OutOfBounds {
+            field: Field::Runs,
+            found: report.runs.into(),
+            min: 1,
+            max: max.into(),
+        };
+        assert_eq!(refused.rejection(), Some(&expected));
+    }
+    pay(&mut world, escrow, sum_report(MAX_RECEIPT_RUNS));
 }
 
 #[test]

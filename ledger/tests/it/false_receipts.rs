@@ -1,5 +1,6 @@
 //! Proofs of false receipts, and attempts to abuse or escape them.
 
+use crate::common::economy::{self, gains, task};
 use crate::common::tasks::{false_receipt, mesh, open, receipt, report};
 use crate::common::{World, agent_key, alice, bob, id_of, key};
 use mesh30k_ledger::features::escrow::Attestation;
@@ -120,6 +121,19 @@ fn unbonded_host_is_jailed_but_can_still_be_paid() {
             extra_ug: 0,
         }),
     );
+}
+
+#[test]
+fn proof_refunds_no_payment() {
+    let mut world = economy::world();
+    task(&mut world, &bob(), report(0).price, report(0));
+    let proof = proof(&world, 0);
+
+    let refunds = gains(&mut world, [bob(), key(1)], |world| {
+        prove(world, &alice(), proof).unwrap();
+    });
+    assert_eq!(refunds, [0, 0]);
+    assert!(is_jailed(&world));
 }
 
 #[test]

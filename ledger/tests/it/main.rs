@@ -34,7 +34,6 @@ mod grants;
 mod hosts;
 mod hubs;
 mod light_client;
-mod locked_payments;
 mod mandates;
 mod market;
 mod members;

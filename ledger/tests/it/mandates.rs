@@ -79,6 +79,50 @@ fn mandate_limit_bounds_locked_plus_spent() {
 }
 
 #[test]
+fn query_checks_a_mandate_without_using_it() {
+    let mut world = mesh(World::new());
+    let mandate = signed(&world);
+    let terms = mandate.terms;
+    let check = |world: &World, mandate: &Mandate, amount| {
+        query::check_mandate(
+            &world.state,
+            mandate,
+            &terms.spender,
+            &terms.task,
+            Uftns(amount),
+        )
+        .unwrap()
+    };
+    assert_eq!(check(&world, &mandate, 45_000), Ok(()));
+    assert_eq!(used(&world, &mandate), None);
+
+    spend(&mut world, &mandate, 2).unwrap();
+    assert_eq!(check(&world, &mandate, 15_000), Ok(()));
+    let exceeded = check(&world, &mandate, 30_000).unwrap_err();
+    assert_eq!(spend(&mut world, &mandate, 2), Err(exceeded));
+
+    let forged = terms.sign(&world.context, &[&bob()]);
+    let flaw = MandateFlaw::Signature(bob().public());
+    assert_eq!(check(&world, &forged, 1), Err(Rejection::BadMandate(flaw)));
+
+    for (spender, task, flaw) in [
+        (
+            id_of(&bob()),
+            terms.task,
+            MandateFlaw::Spender(terms.spender),
+        ),
+        (terms.spender, Hash::ZERO, MandateFlaw::Task(terms.task)),
+    ] {
+        let checked = query::check_mandate(&world.state, &mandate, &spender, &task, Uftns(1));
+        assert_eq!(checked.unwrap(), Err(Rejection::BadMandate(flaw)));
+    }
+
+    world.run(terms.expires.since_ms(world.now()), vec![]);
+    let flaw = MandateFlaw::Expired(terms.expires);
+    assert_eq!(check(&world, &mandate, 1), Err(Rejection::BadMandate(flaw)));
+}
+
+#[test]
 fn expired_mandate_leaves_no_record() {
     let mut world = mesh(World::new());
     let mandate = signed(&world);

@@ -1,9 +1,9 @@
 //! The market: listings, purchases, royalties, ratings and impact.
 
 use crate::common::economy::*;
-use crate::common::tasks::{PART, report};
+use crate::common::tasks::{PART, report, sum_report};
 use crate::common::{World, alice, bob, id_of, key, operator};
-use mesh30k_ledger::features::escrow::TaskReport;
+use mesh30k_ledger::features::escrow::{MAX_RECEIPT_RUNS, TaskReport};
 use mesh30k_ledger::features::governance::ProposalKind;
 use mesh30k_ledger::features::market::{Impact, Item};
 use mesh30k_ledger::features::policy::{PolicyChange, PolicyTarget};
@@ -206,6 +206,51 @@ fn royalties_reach_ancestors_through_three_levels() {
         world.refusal(&alice(), Operation::EscrowOpen(other_module)),
         "wrong_listing"
     );
+}
+
+#[test]
+fn number_of_runs_changes_the_impact_but_no_payment_or_rating() {
+    for runs in [1, MAX_RECEIPT_RUNS] {
+        let mut world = world();
+        let parent = publish(&mut world, &key(3), data("parent"));
+        let offer = derived(program(100_000), &[(parent, 200_000)]);
+        let tool = publish(&mut world, &key(4), offer);
+        let open = EscrowOpen {
+            listing: Some(tool),
+            ..one_part(&world, PART)
+        };
+
+        // Bob pays a price of 5,000, a royalty of 500, a premium of 1,000 and 476 for carbon.
+        let paid = gains(&mut world, [bob(), key(1), key(4), key(3)], |world| {
+            settle(world, &bob(), open, sum_report(runs));
+        });
+        assert_eq!(paid, [-6_976, 5_000, 400, 100]);
+        let credits = query::credits(&world.state, &id_of(&bob())).unwrap();
+        assert_eq!(credits.unwrap().held_ug, 4_751);
+
+        world.must(&bob(), rate(tool, 5));
+        let listed = listing(&world, tool);
+        assert_eq!(listed.rating.weight, Uftns((1_000 + 476) / 2));
+        assert_eq!(listed.impact.runs, u64::from(runs));
+        assert_eq!(listing(&world, parent).impact.citations, u64::from(runs));
+    }
+}
+
+#[test]
+fn part_is_paid_although_its_listing_is_closed() {
+    let mut world = world();
+    let id = publish(&mut world, &key(4), program(100_000));
+    let open = EscrowOpen {
+        listing: Some(id),
+        ..one_part(&world, PART)
+    };
+    let (escrow, _) = world.must(&bob(), Operation::EscrowOpen(open));
+    world.must(&key(4), Operation::Unlist(Unlist { listing: id }));
+
+    let paid = gains(&mut world, [key(1), key(4)], |world| {
+        pay(world, &bob(), escrow, report(0));
+    });
+    assert_eq!(paid, [5_000, 500]);
 }
 
 #[test]

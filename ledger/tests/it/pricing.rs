@@ -1,13 +1,19 @@
 //! Properties of the task price formula, and prices at the limits of funds and amounts.
 
-use crate::common::economy::{FUND, one_part, task, totals, world};
-use crate::common::tasks::{PART, report};
-use crate::common::{alice, bob};
+use crate::common::economy::{
+    FUND, content, offer, one_part, publish, settle, task, totals, world,
+};
+use crate::common::tasks::{PART, report, sum_report};
+use crate::common::{World, alice, bob, id_of, key};
 use mesh30k_ledger::features::carbon::carbon_ug;
-use mesh30k_ledger::features::pricing::{ChargeTerms, PriceInput, price};
-use mesh30k_ledger::operation::{EscrowOpen, Operation};
+use mesh30k_ledger::features::escrow::TaskReport;
+use mesh30k_ledger::features::market::Item;
+use mesh30k_ledger::features::pricing::{ChargeTerms, Price, PriceInput, price};
+use mesh30k_ledger::keys::SecretKey;
+use mesh30k_ledger::operation::{EscrowOpen, Operation, RetireCredits};
 use mesh30k_ledger::parameters::{Parameter, Parameters};
-use mesh30k_ledger::types::Uftns;
+use mesh30k_ledger::query;
+use mesh30k_ledger::types::{Hash, NodeId, Uftns};
 use proptest::prelude::*;
 
 fn input() -> impl Strategy<Value = PriceInput> {
@@ -119,4 +125,74 @@ fn escrow_takes_a_price_of_zero_and_rejects_the_maximum() {
         };
         assert_eq!(world.refusal(&bob(), Operation::EscrowOpen(open)), code);
     }
+}
+
+/// Pays a report from an escrow for exactly its price, and asserts that `expected_price` has
+/// predicted the result.
+fn pay_as_expected(
+    world: &mut World,
+    payer: &SecretKey,
+    listing: Option<Hash>,
+    report: TaskReport,
+) -> Price {
+    let account = id_of(payer);
+    let expected = query::expected_price(&world.state, &account, listing, &report).unwrap();
+
+    let reserve = query::needed_reserve(&world.state, &account, report.price, listing).unwrap();
+    let open = EscrowOpen {
+        reserve_per_part: reserve.total(),
+        listing,
+        ..one_part(world, report.price)
+    };
+    let paid = settle(world, payer, open, report).price;
+    assert_eq!(expected, Some(paid), "{report:?}");
+    paid
+}
+
+#[test]
+fn expected_price_equals_the_price_of_the_release() {
+    let mut world = world();
+    let program = offer(Item::Program(content("module")), 0, 0, 100_000);
+    let program = publish(&mut world, &key(4), program);
+    let above_reserve = TaskReport {
+        tokens: 1_000_000,
+        ..report(0)
+    };
+    let free = TaskReport {
+        price: Uftns::ZERO,
+        ..report(0)
+    };
+
+    // Alice pays no premium, and node 1 pays itself.
+    for payer in [alice(), bob(), key(1)] {
+        for listing in [None, Some(program)] {
+            for report in [report(0), sum_report(7), above_reserve, free] {
+                pay_as_expected(&mut world, &payer, listing, report);
+            }
+        }
+    }
+}
+
+#[test]
+fn expected_price_includes_retired_credits() {
+    let mut world = world();
+    let full = pay_as_expected(&mut world, &bob(), None, report(0));
+    world.must(
+        &bob(),
+        Operation::RetireCredits(RetireCredits { amount_ug: 1_000 }),
+    );
+
+    let offset = pay_as_expected(&mut world, &bob(), None, report(0));
+    assert_eq!(offset.carbon.0, full.carbon.0 - 100);
+    assert_eq!(pay_as_expected(&mut world, &bob(), None, report(0)), full);
+}
+
+#[test]
+fn unknown_host_has_no_expected_price() {
+    let report = TaskReport {
+        host: NodeId(99),
+        ..report(0)
+    };
+    let expected = query::expected_price(&world().state, &id_of(&bob()), None, &report);
+    assert_eq!(expected.unwrap(), None);
 }

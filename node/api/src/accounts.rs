@@ -21,9 +21,6 @@ pub struct AccountRow {
     /// Remaining starter grant. The grant can only pay fees.
     #[serde(default)]
     pub grant_uftns: Uftns,
-    /// Earnings that the ledger still holds. They reach the balance an hour after the host has
-    /// published their keys.
-    pub locked_earnings_uftns: Uftns,
     /// Total stake, including stake that is unbonding.
     #[serde(default)]
     pub staked_uftns: Uftns,

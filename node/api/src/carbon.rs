@@ -110,8 +110,6 @@ pub struct AccountSummary {
     pub node: Option<NodeId>,
     /// Spendable balance.
     pub balance_uftns: Uftns,
-    /// Earnings that the ledger still holds.
-    pub locked_earnings_uftns: Uftns,
     /// Total stake, including stake that is unbonding.
     pub staked_uftns: Uftns,
     /// The parts of the account's tasks. It spent their `total_uftns`.

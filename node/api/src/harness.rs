@@ -51,8 +51,8 @@ pub enum Fault {
     Forge,
     /// The agent uses a wrong context until the context is reloaded.
     WrongContext,
-    /// The agent's host refuses to send the keys of paid outputs, but still publishes them.
-    WithholdKey,
+    /// The agent's host sends only the receipts of paid runs, even after their payment.
+    WithholdOutput,
 }
 
 /// Request body of `POST /v1/harness/conflicts`.

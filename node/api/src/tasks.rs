@@ -16,7 +16,7 @@
 //! | `GET /v1/tasks/{id}/parts/{part}/log?stream=stdout&offset=N` | | [`LogChunk`] |
 //! | `POST /v1/tasks/{id}/acknowledge` | [`AcknowledgeRequest`] | [`TaskStatus`] |
 //! | `GET /v1/tasks/{id}/timeline` | | [`TimelineEntry`] list, oldest first |
-//! | `POST /v1/tasks/{id}/cancel` | | [`TaskStatus`], once the money is refunded or after 20 s |
+//! | `POST /v1/tasks/{id}/cancel` | | [`TaskStatus`], once its results are paid or after 20 s |
 //! | `POST /v1/tasks/{id}/retry` | [`RetryRequest`] | [`TaskStatus`] |
 //! | `POST /v1/tasks/{id}/prove` | | one [`ProofRow`] per host that signed a false receipt |
 //! | `GET /v1/quotes` | | [`QuotesAnswer`] |
@@ -96,7 +96,7 @@ fn filter_object<'de, D: serde::Deserializer<'de>>(
     TaskFilter::deserialize(object).map_err(serde::de::Error::custom)
 }
 
-/// Response to `POST /v1/tasks/cancel`. Running parts stop, and money is refunded, in the
+/// Response to `POST /v1/tasks/cancel`. Running parts stop, and results are paid, in the
 /// background.
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct CancelAnswer {

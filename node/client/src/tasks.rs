@@ -146,7 +146,7 @@ impl ApiClient {
         self.vetted(id, self.call(routes::TASK.at(id).query(&query))?)
     }
 
-    /// Waits until a task has ended and its unspent money is refunded. A failed task is not an
+    /// Waits until a task has ended and is paid, so that its bill is final. A failed task is not an
     /// error. A damaged task never settles, so it is returned at once.
     pub fn wait_task(&self, id: &Hash) -> Result<TaskStatus, ClientError> {
         let mut status = self.task(id)?;
@@ -291,13 +291,13 @@ impl ApiClient {
         }
     }
 
-    /// Cancels a task and waits for the refund. The task keeps the results that it has.
+    /// Cancels a task. It keeps the results that it has, and this waits until they are paid.
     pub fn cancel_task(&self, id: &Hash) -> Result<TaskStatus, ClientError> {
         self.vetted(id, self.call(routes::CANCEL_TASK.at(id))?)
     }
 
     /// Cancels many tasks, and returns once that is on the node's disk. It does not wait for
-    /// refunds.
+    /// payments.
     pub fn cancel_tasks(&self, request: &CancelRequest) -> Result<CancelAnswer, ClientError> {
         self.call_within(routes::CANCEL_TASKS.with(request), BULK_CANCEL_TIMEOUT)
     }

@@ -141,7 +141,7 @@ rules! {
     /// Conflict log queries, resolutions and context reloads.
     CONFLICT_LOG = on_lane(lanes::CONFLICT, "conflict: log", Member, (240, 16), "searching the log and sending 1000 records");
     /// Offers, orders, polls and keys of tasks.
-    TASK = on_lane(lanes::TASK, "task", lanes::TASK.from(), (120_000, 256), "checking two signatures, or running one job that an escrow pays for");
+    TASK = on_lane(lanes::TASK, "task", lanes::TASK.from(), (120_000, 256), "checking two signatures, or running one job");
     /// Request that a validator check a receipt. It also counts as a task request.
     TASK_ATTEST = on_lane(lanes::TASK, "task: attest", Member, (6, 1), "running one job for about ten seconds, one at a time for all senders");
     /// Calls to language models, reads of their answers, and bills.

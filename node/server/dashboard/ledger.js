@@ -45,12 +45,12 @@ const showAccounts = table(at('account-list'), {
   label: 'Accounts',
   size: 10,
   columns: [
-    ['Account'], ['Available', 'number money'], ['Locked earnings', 'number money extra'], ['Staked', 'number money extra'],
+    ['Account'], ['Available', 'number money'], ['Staked', 'number money extra'],
     ['Spent', 'number money'], ['Earned', 'number money extra'], ['Emitted by its tasks', 'number emitted'], ['Emitted on its node', 'number emitted'],
   ],
   key: (/** @type {Api['AccountSummary']} */ row) => row.account,
   cells: (row) => [
-    nameCell(row), amount(row.balance_uftns), amount(row.locked_earnings_uftns), amount(row.staked_uftns),
+    nameCell(row), amount(row.balance_uftns), amount(row.staked_uftns),
     amount(row.requested.total_uftns), amount(row.hosted.base_uftns), workCell(row.requested), workCell(row.hosted),
   ],
 });
@@ -63,7 +63,6 @@ function showOwn(row) {
   say(at('account-sum'), accountName(row));
   facts(at('account-funds'), [
     ['Available', money(row.balance_uftns)],
-    ['Locked earnings', money(row.locked_earnings_uftns)],
     ['Staked', money(row.staked_uftns)],
     ['Grant for fees', grant ? money(grant) : null],
   ]);

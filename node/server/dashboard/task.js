@@ -19,7 +19,7 @@ const OVERVIEW_MS_PER_PART = 0.05;
 const SEVERITY = { done: 'none', failed: 'fail', refuted: 'fail', retried: 'warn' };
 /** A reason may start with a member's name, which must not be capitalised. @type {Record<Api['TaskState'], string>} */
 const REASON_STARTS = {
-  queued: 'The task is', running: 'The task is', done: 'The refund is', failed: 'The task has failed:', cancelled: 'The task was cancelled:', damaged: 'The task is damaged:',
+  queued: 'The task is', running: 'The task is', done: 'The payment is', failed: 'The task has failed:', cancelled: 'The task was cancelled:', damaged: 'The task is damaged:',
 };
 /** Every part that succeeds may go through these stages. In a task of many parts, they would hide the rest. */
 const ROUTINE = ['placed', 'fetched', 'ran', 'verified', 'paid', 'cached'];
@@ -145,7 +145,7 @@ function show(task) {
     ['From the cache', bill.cached_parts ? plural(bill.cached_parts, 'part') : null],
     ['Cost', state === 'damaged' ? 'unknown' : isOpen(state) && !bill.cost_uftns ? 'nothing so far' : price(bill.cost_uftns)],
     ['Transaction fees', bill.fees_uftns ? tokens(bill.fees_uftns) : null],
-    ['Locked in escrow', bill.locked_uftns ? tokens(bill.locked_uftns) : null],
+    ['Not paid yet', bill.owed_uftns ? tokens(bill.owed_uftns) : null],
     ['Royalties', bill.royalty_uftns ? tokens(bill.royalty_uftns) : null],
     ['Premium waived', bill.waived_premium_uftns ? tokens(bill.waived_premium_uftns) : null],
     ['Carbon', !bill.intensity_source ? null : bill.energy_mj ? `an estimated ${mass(bill.carbon_ug).join(' ')}` : 'unmetered: no fuel, tokens or CPU time'],

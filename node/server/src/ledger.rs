@@ -212,12 +212,10 @@ pub(super) fn account_row(state: &ApiState, id: &AccountId) -> Result<AccountRow
         Ok::<_, mesh30k_ledger::state::StateError>((
             query::account(state, id)?,
             query::grant(state, id)?,
-            query::locked_earnings(state, id)?,
             query::tip(state)?,
         ))
     });
-    let (account, grant_uftns, locked_earnings_uftns, tip) =
-        read.map_err(|error| ApiError::internal(&error))?;
+    let (account, grant_uftns, tip) = read.map_err(|error| ApiError::internal(&error))?;
     let (account, pending_nonce) = if let Some(scope) = id.scope() {
         let nonce = state.member()?.mesh.freezes().pending_nonce(scope);
         let nonce = nonce.map_err(|error| ApiError::internal(&error))?;
@@ -237,7 +235,6 @@ pub(super) fn account_row(state: &ApiState, id: &AccountId) -> Result<AccountRow
         account: *id,
         balance_uftns: account.balance,
         grant_uftns,
-        locked_earnings_uftns,
         staked_uftns: account.stake,
         next_nonce: account.nonce,
         pending_nonce,

@@ -38,7 +38,7 @@ use crate::executor::{Executor, JobTable};
 use crate::gpu_readings;
 use crate::history::History;
 use crate::history::call_log::{CallLog, Writer};
-use crate::host::{Host, HostedPart};
+use crate::host::{Host, HostedWork};
 use crate::machine::Machine;
 use crate::requester::{Context, NewTask, Outlook, PoolView, Task, TaskError, Tasks, Uploads};
 use crate::services::{Services, now};
@@ -46,9 +46,9 @@ use crate::tunnels::JobTunnels;
 use crate::verifier::Verifier;
 use crate::wire::{
     AttestRequest, CheckpointRequest, ContextListRequest, ContextTicketRequest, ContextsRequest,
-    DataRequest, FilesRequest, HoldingsRequest, KeyRequest, LogRequest, LogTailsRequest,
-    MESSAGE_BYTES_MAX, OfferFor, OfferRequest, RanksRequest, Refusable, Reservation, RunOrder,
-    RunUsageRequest, TaskCall, USAGE_RUNS_MAX, UnreserveRequest, UsageRequest,
+    DataRequest, FilesRequest, HoldingsRequest, LogRequest, LogTailsRequest, MESSAGE_BYTES_MAX,
+    OfferFor, OfferRequest, PaidRequest, RanksRequest, Refusable, Reservation, RunOrder,
+    RunUsageRequest, SumRequest, TaskCall, USAGE_RUNS_MAX, UnreserveRequest, UsageRequest,
 };
 
 /// Maximum number of concurrent requests from other nodes. Further requests are refused as busy.
@@ -115,9 +115,6 @@ pub fn start(services: Services, dir: &Path) -> Result<TaskHandle, StartError> {
     let host = Host::open(Arc::clone(&services), Arc::clone(&executor));
     spawn_restarted("host-runs", Arc::clone(&host), |host| {
         Box::pin(host.sweep())
-    });
-    spawn_restarted("output-keys", Arc::clone(&host), |host| {
-        Box::pin(host.reveal_keys())
     });
     let verifier = Arc::new(Verifier::new(Arc::clone(&services), Arc::clone(&executor)));
     let tasks = Arc::new(Tasks::open(
@@ -305,9 +302,9 @@ impl TaskHandle {
         self.history(Caller::Owner).task(prefix)
     }
 
-    /// Returns the parts that this node has most recently delivered as a host, newest first.
-    pub fn hosted(&self) -> Vec<HostedPart> {
-        self.host.deliveries()
+    /// Returns what this node has done for others since it started, and what they owe it.
+    pub fn hosted(&self) -> HostedWork {
+        self.host.hosted()
     }
 
     /// Returns the machine's latest readings, the owner's limits, and what this node offers to
@@ -500,13 +497,17 @@ impl TaskHandle {
                 self.host.set_start_times(from.id, times);
                 StartTimes::answer(&Ok(()))
             }
-            TaskCall::Key(request) => {
-                KeyRequest::answer(&Ok(self.host.key(&from, request.release).await?))
+            TaskCall::Sum(request) => {
+                SumRequest::answer(&Ok(self.host.sum(peer, request.0).await?))
+            }
+            TaskCall::Paid(request) => {
+                self.host.on_paid(&from, request.release).await?;
+                PaidRequest::answer(&Ok(()))
             }
             TaskCall::Attest(request) => {
                 let AttestRequest {
                     receipt,
-                    evidence,
+                    job,
                     ticket,
                 } = request;
                 let permit = self
@@ -516,7 +517,7 @@ impl TaskHandle {
                 let _permit = permit.map_err(|error| Failure::busy(error.to_string()))?;
                 AttestRequest::answer(&Ok(self
                     .verifier
-                    .attest(from.id, &receipt, evidence, &ticket)
+                    .attest(from.id, &receipt, *job, &ticket)
                     .await?))
             }
             TaskCall::Log(request) => {

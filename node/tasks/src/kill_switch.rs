@@ -71,26 +71,6 @@ impl KillSwitch {
             .map_or(Ok(()), Err)
     }
 
-    /// Returns once an agent is frozen.
-    pub(crate) async fn frozen(&self, agent: AgentId) {
-        self.wait_for_freeze(agent, true).await;
-    }
-
-    /// Returns once an agent is not frozen.
-    pub(crate) async fn thawed(&self, agent: AgentId) {
-        self.wait_for_freeze(agent, false).await;
-    }
-
-    async fn wait_for_freeze(&self, agent: AgentId, is_frozen: bool) {
-        let mut changes = self.mesh.freezes().watch();
-        while self.is_frozen(agent) != is_frozen {
-            tokio::select! {
-                Ok(()) = changes.changed() => {}
-                () = tokio::time::sleep(FREEZE_CHECK) => {}
-            }
-        }
-    }
-
     /// Freezes and thaws a job through its gate. Returns once the run must end. Poll it before the
     /// run itself.
     pub(crate) async fn enforce(

@@ -18,27 +18,24 @@
 //! ```text
 //! requester                                   host
 //!   ask for offers                       -->  signs a quote
-//!   lock a slot in an escrow (ledger)
-//!   sign an order with a limit           -->  fetches the blobs, runs the job, pauses at the limit
-//!   store the encrypted output           <--  signs a receipt
+//!   order, with a price limit            -->  fetches the blobs, runs the job, pauses at the limit
+//!   store the output                     <--  signs a receipt, and delivers on credit
 //!   sometimes run the job again
-//!   release the slot (ledger)
-//!   decrypt and store the output         <--  sends the key
+//!   later, pay many parts together       -->  see `mesh30k-payments`
 //! ```
 //! Every part takes this path, whose protocol is [`mesh30k_tasks_core::run`]. A part on the
 //! requester's own node, a native part, and a part at the rate 0 in a private mesh are *free*: they
-//! skip the escrow, the encryption and the payment.
+//! need no payment.
 //!
 //! # Invariants
-//! - A host starts a paid part only if an open, final escrow covers the order.
+//! - A host starts a paid part only if its payer's balance covers the order.
 //! - A host starts another node's native part only with its owner's consent.
 //! - A withdrawn part never starts.
 //! - The rule that admits work is repeated while it waits or runs. Only a known withdrawal of a
 //!   right ends it.
-//! - A host stores a result until its requester releases it or pays for it, for at most 7 days.
-//! - A paid output stays encrypted until the ledger shows that it was paid for.
-//! - The requester pays only for an output that is on its disk, and pays each accepted execution
-//!   once.
+//! - A host stores a result until its requester releases it, for at most 7 days.
+//! - A host withholds an output that exceeds its requester's credit, until that has paid.
+//! - The requester pays for each run at most once.
 //! - A task never spends more than its limit.
 //! - Freezing an agent suspends its jobs and ends its calls. Their tasks continue after the thaw.
 #![cfg_attr(test, allow(clippy::unwrap_used, clippy::expect_used, clippy::panic))]
@@ -57,10 +54,9 @@ mod host;
 mod kill_switch;
 mod machine;
 mod meter;
-mod payer;
+mod payment;
 mod requester;
 mod running;
-mod seal;
 mod services;
 pub mod split;
 pub mod tunnels;
@@ -72,7 +68,7 @@ pub mod engine {
     pub use crate::executor::{Access, AgentAccess, Executor, JobTable, ListedJob, NewJob};
     pub use crate::host::Host;
     pub use crate::kill_switch::KillSwitch;
-    pub use crate::payer::{Owner, drive};
+    pub use crate::payment::submit;
     pub use crate::requester::{AGENT_RATE_FACTOR, Context, FreeAnswer, FreeWork, Narrowed};
     pub use crate::running::Running;
 }
@@ -81,7 +77,7 @@ pub use data_sets::{remove_stored_data_set, stored_data_sets};
 pub use executor::{ModelLimits, ModelNeeds, ModelReservation, Pressure};
 pub use handle::{StartError, TaskHandle, start};
 pub use history::{History, call_log};
-pub use host::HostedPart;
+pub use host::HostedWork;
 pub use machine::Machine;
 pub use mesh30k_tasks_core::queue::GpuNeed;
 pub use requester::{NewTask, OpenError, Outlook, Task, TaskError, UploadError, Uploads};

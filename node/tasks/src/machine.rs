@@ -51,12 +51,7 @@ impl Machine {
         let uncollected = counts
             .into_iter()
             .map(|(requester, count)| UncollectedResults { requester, count });
-        let is_drained = is_draining
-            && is_idle
-            && self
-                .host
-                .unpublished_keys()
-                .is_ok_and(|keys| keys.is_empty());
+        let is_drained = is_draining && is_idle;
         JobList {
             is_draining,
             is_drained,
@@ -76,16 +71,6 @@ impl Machine {
         self.executor.job_table.drain_until_restart();
         wait_while(SAVE_WAIT, || self.has_jobs_with_checkpoints()).await;
         wait_while(COPY_WAIT, || self.host.has_checkpoints()).await;
-    }
-
-    /// Publishes the keys of the last paid outputs, once the task service has stopped. It takes up
-    /// to 5 s.
-    ///
-    /// # Errors
-    /// Fails if the ledger does not confirm them. It refunds their payments unless the node returns
-    /// within an hour.
-    pub async fn reveal_last_keys(&self) -> Result<(), Failure> {
-        self.host.reveal_last_keys().await
     }
 
     /// Stops jobs. Their requesters run them again elsewhere, and count no failure.

@@ -11,7 +11,7 @@ use mesh30k_grid::GridHandle;
 use mesh30k_keys::host_keys::ActiveHostKey;
 use mesh30k_keys::identity::NodeIdentity;
 use mesh30k_ledger::features::carbon::{Footprint, Intensity, IntensitySource, Location};
-use mesh30k_ledger::features::escrow::{LockStatus, TaskReceipt, TaskReport};
+use mesh30k_ledger::features::escrow::TaskReceipt;
 use mesh30k_ledger::features::topology::NodeRecord;
 use mesh30k_ledger::parameters::Parameter;
 use mesh30k_ledger::query;
@@ -164,20 +164,6 @@ impl Services {
                 .agents
                 .get(&report.agent)
                 .is_some_and(|agent| receipt.is_signed_by_agent(&agent.key, &context))
-    }
-
-    /// Returns the status of the payment for a sealed report, or `None` if it was never made or has
-    /// reached its host.
-    pub(crate) fn lock_status(
-        &self,
-        report: &TaskReport,
-    ) -> Result<Option<LockStatus>, StateError> {
-        let id = report.payment_id(&self.ledger.reader().context());
-        Ok(self
-            .ledger
-            .reader()
-            .read(|state| query::locked_payment(state, &id))?
-            .map(|payment| payment.status))
     }
 
     /// Returns the price of 10^9 fuel that governance has set as the reference.

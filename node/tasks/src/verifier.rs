@@ -6,21 +6,18 @@ use std::sync::Arc;
 use mesh30k_api::resources::ResourceOffer;
 use mesh30k_blobs::Lease;
 use mesh30k_blobs::Ticket;
-use mesh30k_ledger::features::escrow::{Attestation, Seal, TaskReceipt, TaskReport};
+use mesh30k_ledger::features::escrow::{Attestation, TaskReceipt, TaskReport};
 use mesh30k_ledger::query;
-use mesh30k_ledger::types::{Hash, NodeId};
-use mesh30k_sandbox::archive_bytes_max;
+use mesh30k_ledger::types::NodeId;
 use mesh30k_tasks_core::order::Work;
 use mesh30k_tasks_core::trust::PROOF_FUEL_MAX;
-use mesh30k_types::blob::BlobRef;
 use mesh30k_types::failure::Failure;
-use mesh30k_types::job::{Job, Limits};
-use tokio::sync::{Semaphore, SemaphorePermit};
+use mesh30k_types::job::Job;
+use tokio::sync::Mutex;
 
 use crate::executor::{DEFAULT_PRIORITY, Executor, Finished, Origin};
-use crate::seal::opens_wrong_bytes;
-use crate::services::{Services, blocking};
-use crate::wire::{CHECK_TIMEOUT, Evidence};
+use crate::services::Services;
+use crate::wire::CHECK_TIMEOUT;
 
 /// Maximum size of the module and stdin of a disputed job, in bytes. The blob quota and the timeout
 /// limit its mounts.
@@ -32,33 +29,7 @@ pub(crate) const FUEL_MARGIN: u64 = 1_000_000_000;
 pub(crate) struct Verifier {
     services: Arc<Services>,
     executor: Arc<Executor>,
-    turns: Turns,
-}
-
-/// The queues of the checks. Their semaphores are never closed, so a wait always ends with a
-/// permit.
-struct Turns {
-    jobs: Semaphore,
-    /// Outputs have their own turn. A refund has a deadline, and a host could outlast it by
-    /// queueing slow jobs.
-    outputs: Semaphore,
-}
-
-impl Turns {
-    const fn new() -> Self {
-        Self {
-            jobs: Semaphore::const_new(1),
-            outputs: Semaphore::const_new(1),
-        }
-    }
-
-    async fn for_job(&self) -> Option<SemaphorePermit<'_>> {
-        self.jobs.acquire().await.ok()
-    }
-
-    async fn for_output(&self) -> Option<SemaphorePermit<'_>> {
-        self.outputs.acquire().await.ok()
-    }
+    turn: Mutex<()>,
 }
 
 impl Verifier {
@@ -66,16 +37,16 @@ impl Verifier {
         Self {
             services,
             executor,
-            turns: Turns::new(),
+            turn: Mutex::const_new(()),
         }
     }
 
-    /// Signs an attestation if the evidence contradicts the receipt.
+    /// Signs an attestation if running the job contradicts the receipt.
     pub(crate) async fn attest(
         &self,
         sender: NodeId,
         receipt: &TaskReceipt,
-        evidence: Evidence,
+        job: Job,
         ticket: &Ticket,
     ) -> Result<Attestation, Failure> {
         let services = &self.services;
@@ -96,14 +67,7 @@ impl Verifier {
         {
             return Err(Failure::declined("the receipt is not signed by its host"));
         }
-        let is_false = match evidence {
-            Evidence::Job(job) => self.has_other_result(sender, report, *job, ticket).await?,
-            Evidence::Output { sealed, key } => {
-                self.has_other_output(sender, report, sealed, key, ticket)
-                    .await?
-            }
-        };
-        if !is_false {
+        if !self.has_other_result(sender, report, job, ticket).await? {
             return Err(Failure::declined("the receipt is correct"));
         }
         Ok(Attestation::sign(
@@ -132,30 +96,6 @@ impl Verifier {
             ))),
             None => Ok(true),
         }
-    }
-
-    /// Fetches and decrypts a report's sealed output, and returns whether it differs from the one
-    /// that the report names.
-    async fn has_other_output(
-        &self,
-        sender: NodeId,
-        report: &TaskReport,
-        sealed: BlobRef,
-        key: Hash,
-        ticket: &Ticket,
-    ) -> Result<bool, Failure> {
-        check_owner(ticket, sender)?;
-        check_seal(report.seal, sealed, &key)?;
-        let blobs = self.services.blobs.clone();
-        let output = report.output;
-        let check = async {
-            let lease = blobs.fetch(ticket, sealed, &[sender]).await?;
-            let _turn = self.turns.for_output().await;
-            blocking(move || opens_wrong_bytes(&key, &blobs, &lease, &output)).await
-        };
-        tokio::time::timeout(CHECK_TIMEOUT, check)
-            .await
-            .map_err(|_| too_slow())?
     }
 
     /// Fetches and runs a job. Returns `None` if it uses clearly more than `fuel_max` or
@@ -189,7 +129,7 @@ impl Verifier {
                 .executor
                 .fetch_for_check(&Work::Job(job.clone()), ticket)
                 .await?;
-            let _turn = self.turns.for_job().await;
+            let _turn = self.turn.lock().await;
             let origin = Origin::foreign(DEFAULT_PRIORITY);
             self.executor
                 .rerun(
@@ -211,30 +151,6 @@ fn too_slow() -> Failure {
         "the check took more than {} s",
         CHECK_TIMEOUT.as_secs()
     ))
-}
-
-/// Checks that the host has signed this ciphertext and this key. Any others would also give a wrong
-/// output.
-fn check_seal(seal: Option<Seal>, sealed: BlobRef, key: &Hash) -> Result<(), Failure> {
-    if seal
-        != Some(Seal {
-            ciphertext: sealed.hash,
-            lock: Seal::lock_of(key),
-        })
-    {
-        return Err(Failure::declined(
-            "the receipt names another encrypted output or another key",
-        ));
-    }
-    let bytes_max = archive_bytes_max(&Limits::default());
-    if sealed.size > bytes_max {
-        let reason = format!(
-            "the output has {} bytes, but the limit for a proof is {bytes_max}",
-            sealed.size
-        );
-        return Err(Failure::declined(reason));
-    }
-    Ok(())
 }
 
 /// Checks that the node that asks for a run owns its inputs. The result would otherwise reveal
@@ -262,11 +178,10 @@ fn check_offer(offer: &ResourceOffer) -> Result<(), Failure> {
 
 #[cfg(test)]
 mod tests {
-    use futures::FutureExt as _;
     use mesh30k_api::resources::OfferState;
     use mesh30k_ledger::codec::{decode, encode};
     use mesh30k_ledger::keys::Signature;
-    use mesh30k_ledger::types::TimeMs;
+    use mesh30k_ledger::types::{Hash, TimeMs};
 
     use super::*;
 
@@ -285,20 +200,6 @@ mod tests {
     }
 
     #[test]
-    fn requester_cannot_frame_a_host_with_other_bytes_or_another_key() {
-        let sealed = BlobRef::of(b"sealed");
-        let key = Hash([7; 32]);
-        let seal = Some(Seal {
-            ciphertext: sealed.hash,
-            lock: Seal::lock_of(&key),
-        });
-        assert!(check_seal(seal, sealed, &key).is_ok());
-        assert!(check_seal(seal, BlobRef::of(b"forged"), &key).is_err());
-        assert!(check_seal(seal, sealed, &Hash::ZERO).is_err());
-        assert!(check_seal(None, sealed, &key).is_err());
-    }
-
-    #[test]
     fn disabled_or_paused_node_refuses_checks() {
         let offer = |state, slots| ResourceOffer {
             state,
@@ -310,18 +211,5 @@ mod tests {
             assert!(check_offer(&offer(state, 0)).is_err());
         }
         assert!(check_offer(&offer(OfferState::Saturated, 1)).is_ok());
-    }
-
-    #[test]
-    fn slow_job_does_not_delay_the_proof_of_a_wrong_output() {
-        let turns = Turns::new();
-        let _slow_job = turns.for_job().now_or_never().unwrap();
-        assert!(turns.for_job().now_or_never().is_none());
-        let proof = turns.for_output().now_or_never();
-        assert!(
-            proof.is_some(),
-            "the proof of an output waits for a disputed job"
-        );
-        assert!(turns.for_output().now_or_never().is_none());
     }
 }

@@ -5,19 +5,18 @@ use std::time::Duration;
 use borsh::{BorshDeserialize, BorshSerialize};
 use mesh30k_arrival_core::event::SignedEvent;
 use mesh30k_blobs::Ticket;
-use mesh30k_ledger::features::escrow::{Attestation, TaskReceipt, TaskReport};
-use mesh30k_ledger::keys::Signature;
-use mesh30k_ledger::types::{AgentId, Hash, NodeId, Purpose, TxId};
+use mesh30k_ledger::features::escrow::{Attestation, Mandate, TaskReceipt};
+use mesh30k_ledger::types::{AgentId, Hash, NodeId, Purpose, TxId, Uftns};
 use mesh30k_runtime::request::DISK_TIME;
 use mesh30k_runtime::{lanes, requests};
-use mesh30k_tasks_core::attached::{CallChain, Usage};
+use mesh30k_tasks_core::attached::CallChain;
 use mesh30k_tasks_core::contexts::Version;
 pub use mesh30k_tasks_core::order::ReservationId;
-use mesh30k_tasks_core::order::{Order, Quote, RunId, Signed, Work};
+use mesh30k_tasks_core::order::{Quote, RunId, Signed, Work};
 use mesh30k_tasks_core::pool::UsageReport;
 use mesh30k_tasks_core::queue::Holding;
 use mesh30k_tasks_core::reservations::LONG_POLL_MS;
-use mesh30k_tasks_core::run::{Applied, Changes, Commands, StartTimes, Superseded, Watch};
+use mesh30k_tasks_core::run::{self, Applied, Changes, Commands, StartTimes, Superseded, Watch};
 use mesh30k_types::agent_name::AgentName;
 use mesh30k_types::blob::BlobRef;
 use mesh30k_types::checkpoint::Checkpoint;
@@ -58,9 +57,11 @@ requests! {
         /// Waits for changes of the caller's runs.
         Watch(Watch) -> Refusable<Result<Changes<Delivery>, Superseded>>, within DISK_TIME;
         StartTimes(StartTimes) -> Refusable<()>;
-        /// Asks for the key of a paid output.
-        Key(KeyRequest) -> Refusable<Hash>, within DISK_TIME;
-        /// Asks a validator to check the evidence and to confirm that a receipt is false.
+        /// Asks a host for one receipt in place of several of its own.
+        Sum(SumRequest) -> Refusable<Box<TaskReceipt>>, within DISK_TIME;
+        /// Shows a host a payment, which restores the caller's credit. The host waits for its block.
+        Paid(PaidRequest) -> Refusable<()>, within DISK_TIME;
+        /// Asks a validator to run a job and to confirm that a receipt is false.
         Attest(AttestRequest) -> Refusable<Attestation>, within CHECK_TIMEOUT;
         /// Reads what a native run has written to a stream so far. The answer is empty if there is
         /// nothing new.
@@ -107,17 +108,21 @@ pub struct OfferRequest {
     pub token: Option<AgentName>,
 }
 
-/// Names the transaction that has paid for an output.
+/// See [`TaskCall::Sum`].
+#[derive(Clone, Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize)]
+pub struct SumRequest(pub Vec<TaskReceipt>);
+
+/// See [`TaskCall::Paid`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize)]
-pub struct KeyRequest {
+pub struct PaidRequest {
     pub release: TxId,
 }
 
-/// A receipt, the evidence against it, and the permission to fetch that.
+/// A receipt, its job, and the permission to fetch the job's files.
 #[derive(Clone, Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize)]
 pub struct AttestRequest {
     pub receipt: TaskReceipt,
-    pub evidence: Evidence,
+    pub job: Box<Job>,
     pub ticket: Ticket,
 }
 
@@ -196,15 +201,6 @@ pub struct ContextTicketRequest(pub SignedEvent);
 #[derive(Clone, Copy, Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize)]
 pub struct ContextListRequest;
 
-/// What shows that a receipt is false.
-#[derive(Clone, Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize)]
-pub enum Evidence {
-    /// The receipt's job, which gives another result.
-    Job(Box<Job>),
-    /// The ciphertext and the key that the receipt's seal names. They give another output.
-    Output { sealed: BlobRef, key: Hash },
-}
-
 /// The program that an offer is for.
 #[derive(Clone, Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize)]
 pub enum OfferFor {
@@ -254,7 +250,7 @@ pub struct RunOrder {
     pub inputs: Vec<Vec<u8>>,
     /// For an attached agent: who waits for the result, and for how long.
     pub chain: CallChain,
-    /// Determines the priority of a free run. A paid run has the purpose of its escrow.
+    /// Determines the priority of the run.
     pub purpose: Purpose,
     /// The named token that submitted the task, or `None` for the node's owner.
     pub token: Option<AgentName>,
@@ -264,12 +260,17 @@ pub struct RunOrder {
     pub is_held: bool,
 }
 
-/// The promise to pay for a run.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize)]
+/// How a run will be paid. A later order for the same run replaces the limit.
+#[derive(Clone, Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize)]
 pub struct OrderPayment {
-    pub order: Signed<Order>,
+    /// The price of 10^9 fuel, of 1,000 tokens or of one call, depending on the work.
+    pub rate: Uftns,
+    /// The highest price that the requester pays. The host pauses a job that reaches it.
+    pub limit: Uftns,
     /// The host's own quote. Required for a WASI job.
     pub quote: Option<Signed<Quote>>,
+    /// Set if another account than the requester's pays.
+    pub mandate: Option<Mandate>,
 }
 
 /// What a host knows about the context of one of its agents.
@@ -332,24 +333,9 @@ pub struct HostOffer {
 }
 
 /// A finished run: its report and its output.
-#[derive(Clone, Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize)]
-pub struct Delivery {
-    pub report: TaskReport,
-    /// The signatures of the host and the agent. Only a paid run and another node's WASI job have
-    /// them, because only their receipts can be paid or refuted.
-    pub signatures: Option<(Signature, Signature)>,
-    /// The billed token counts. Set only for language models.
-    pub usage: Option<Usage>,
-    pub output: DeliveredOutput,
-    /// Time spent fetching the inputs, in microseconds.
-    pub fetch_us: u64,
-    /// Time spent compiling the module, in microseconds.
-    pub compile_us: u64,
-    /// The measured CPU time of a native run, in microseconds. It is 0 for other work.
-    pub cpu_us: u64,
-}
+pub type Delivery = run::Delivery<DeliveredOutput>;
 
-/// An output archive. It is encrypted unless the order is free.
+/// An output archive.
 #[derive(Clone, Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize)]
 pub enum DeliveredOutput {
     Inline(Vec<u8>),
@@ -357,32 +343,12 @@ pub enum DeliveredOutput {
     Blob(BlobRef, Ticket),
 }
 
-impl Delivery {
-    /// Returns the signed report.
-    pub fn receipt(&self) -> Option<TaskReceipt> {
-        let (host_signature, agent_signature) = self.signatures?;
-        Some(TaskReceipt {
-            report: self.report,
-            host_signature,
-            agent_signature,
-        })
-    }
-}
-
 impl DeliveredOutput {
-    /// Returns the size in bytes, which is also the size of the decrypted archive.
+    /// Returns the size in bytes.
     pub const fn size(&self) -> u64 {
         match self {
             Self::Inline(bytes) => bytes.len() as u64,
             Self::Blob(blob, _) => blob.size,
-        }
-    }
-
-    /// Returns the hash of the bytes as they are delivered.
-    pub fn hash(&self) -> Hash {
-        match self {
-            Self::Inline(bytes) => Hash::of(bytes),
-            Self::Blob(blob, _) => blob.hash,
         }
     }
 }

@@ -129,9 +129,9 @@ fn show(stage: &DemoContext<'_>, run: &TaskRun, totals: &GridTotals, bill: &Bill
     console.table(&["grid", "hours", "wind, TWh"], &[1, 2], rows.collect());
     console.text(&format!(
         "The result {} an independent computation. Bob paid {} for {} parts, after his node had \
-         run {} of them again. The ledger holds the hosts' earnings for an hour. Fees were {}. All \
-         runs together used an estimated {} mJ and emitted {} CO2e (from fuel, uncertain by a \
-         factor of about 3). {} ledger receipts were verified offline.",
+         run {} of them again. Fees were {}. All runs together used an estimated {} mJ and \
+         emitted {} CO2e (from fuel, uncertain by a factor of about 3). {} ledger receipts were \
+         verified offline.",
         if run.is_correct {
             "matches"
         } else {

@@ -220,19 +220,15 @@ fn trade(buyer: &Person, seller: &Person) {
     );
     buyer.fails("wallet faucet", "claim again at");
     assert!(buyer.run_ok("run shout --text hello").contains("HELLO"));
-    wait_until(
-        "the ledger holds the default price for the seller",
-        TIMEOUT,
-        || {
-            let row: AccountRow =
-                serde_json::from_str(&seller.run_ok("wallet balance node --json")).unwrap();
-            if (row.balance_uftns.0, row.locked_earnings_uftns.0) == (0, 10_000) {
-                Ok(())
-            } else {
-                Err(format!("{row:?}"))
-            }
-        },
-    );
+    wait_until("the seller has the default price", TIMEOUT, || {
+        let row: AccountRow =
+            serde_json::from_str(&seller.run_ok("wallet balance node --json")).unwrap();
+        if row.balance_uftns.0 == 10_000 {
+            Ok(())
+        } else {
+            Err(format!("{row:?}"))
+        }
+    });
 }
 
 /// Returns the operators and the validators of a network that they have just founded.

@@ -17,6 +17,7 @@ use std::path::Path;
 use mesh30k_api::accounts::AccountRow;
 use mesh30k_api::status::SolePower;
 use mesh30k_client::ApiClient;
+use mesh30k_client::carbon_totals::CarbonTotals;
 use mesh30k_ledger::features::governance::ProposalStatus;
 use mesh30k_ledger::types::ProposalId;
 use mesh30k_testnet::ports::Ports;
@@ -116,18 +117,20 @@ impl Person {
 
     #[track_caller]
     fn sees_earnings(&self) {
-        wait_until(
-            "the ledger holds the price for the host",
-            OUTCOME_TIMEOUT,
-            || {
-                let row = self.account();
-                if row.locked_earnings_uftns.is_zero() {
-                    Err(format!("{row:?}"))
-                } else {
-                    Ok(())
-                }
-            },
-        );
+        let host = self.client.status().unwrap().node.unwrap();
+        wait_until("the host is paid", OUTCOME_TIMEOUT, || {
+            let uses = CarbonTotals::fetch(&self.client)
+                .map_err(|error| error.to_string())?
+                .uses;
+            if uses
+                .iter()
+                .any(|row| row.key.host == host && row.figures.base_uftns > 0)
+            {
+                Ok(())
+            } else {
+                Err(format!("{uses:?}"))
+            }
+        });
     }
 }
 

@@ -106,8 +106,7 @@ fn tasks_pay_royalties_and_agents(mesh: &TestMesh, said: &str) {
         runs == 1 && (5..20).contains(&royalty_uftns),
         "{runs} runs paid {royalty_uftns} uFTNS"
     );
-    // The ledger's tests of locked payments cover the end of the lock.
-    assert_eq!(earned, Uftns::ZERO, "the royalty is still held");
+    assert_eq!(earned, Uftns(royalty_uftns));
     assert!(said.contains("agent Converts text to upper case 0.050000 FTNS yes"));
     let agent = listing(mesh, "agent").record;
     assert_eq!(
@@ -116,12 +115,12 @@ fn tasks_pay_royalties_and_agents(mesh: &TestMesh, said: &str) {
             agent.impact.earned,
             agent.rating.mean_milli()
         ),
-        (1, Uftns::ZERO, Some(4_000))
+        (1, Uftns(50_000), Some(4_000))
     );
     assert_eq!(
         agent.rating.weight,
-        Uftns(1),
-        "Alice's premium is still held"
+        Uftns(5_000),
+        "half of Alice's premium of 20 %"
     );
 }
 
@@ -167,14 +166,13 @@ fn search_filters_ranks_and_pages(mesh: &TestMesh, shell: &Shell) {
             limit: Some(1),
             ..all()
         }),
-        (vec!["data"], 4),
-        "the oldest among equals"
+        (vec!["agent"], 4)
     );
     shell.run_ok(&format!(
         "market rate {} 1 --key bob",
         listing(mesh, "data").id
     ));
-    assert_eq!(kinds(all()).0, ["model", "program", "agent", "data"]);
+    assert_eq!(kinds(all()).0, ["agent", "model", "program", "data"]);
     assert_eq!(
         kinds(ListingsQuery {
             offset: 1,

@@ -1,5 +1,6 @@
 //! `status` and `doctor` explain the problems of a real node.
 
+use mesh30k_tests::audit::Audit;
 use mesh30k_tests::cli::Shell;
 use mesh30k_tests::mesh::TestMesh;
 
@@ -9,7 +10,7 @@ fn status_and_doctor_explain_problems() {
     let mesh = TestMesh::start(2, 1, 24);
     let shell = Shell::of(home.path(), &mesh).with_wasi_programs();
     says(&shell, "doctor not-ready", "This node is ready.");
-    work_and_pay(&shell, &mesh.node(2).api_url());
+    work_and_pay(&shell, &mesh);
     a_vote(&shell);
     shell.run_ok("freeze --reason drill --duration 10m");
     says(&shell, "doctor no-work", "Everything is frozen: “drill”");
@@ -37,19 +38,21 @@ fn says(shell: &Shell, command: &str, words: &str) {
     );
 }
 
-/// A node's own tasks are free, so the task comes from the node at `customer`.
-fn work_and_pay(shell: &Shell, customer: &str) {
+/// A node's own tasks are free, so the task comes from node 2.
+fn work_and_pay(shell: &Shell, mesh: &TestMesh) {
     says(shell, "doctor no-work", "There is no demand");
     says(shell, "doctor no-work", "as active");
     says(shell, "doctor unpaid", "has completed no task");
     assert_eq!(shell.run(&["doctor", "no-work", "a&b c"]).code, Some(4));
-    let task = shell.run_ok(&format!(
-        "run toolbox.wasm --remote --key alice --api {customer} --json -- true"
+    let audit = Audit::begin(mesh, 2, "alice");
+    let customer = mesh.node(2).api_url();
+    shell.run_ok(&format!(
+        "run toolbox.wasm --remote --key alice --api {customer} -- true"
     ));
-    says(shell, "doctor unpaid", "Requesters have paid for 1 of");
+    let (escrow, _) = audit.finish().escrows[0];
+    says(shell, "doctor unpaid", "has completed 1 part");
     says(shell, "status", "FTNS for 1 task");
-    let (_, escrow) = task.split_once(" in escrow ").unwrap();
-    let shown = shell.run_ok(&format!("task escrow show {}", &escrow[..64]));
+    let shown = shell.run_ok(&format!("task escrow show {escrow}"));
     assert!(
         shown.contains(" 1 of ") && shown.contains("opened by alice"),
         "{shown}"

@@ -39,7 +39,7 @@ fn remote_program_behaves_like_a_local_one() {
             .iter()
             .map(|task| task.bill.paid_parts as usize)
             .sum::<usize>(),
-        paid.payments.len()
+        paid.runs()
     );
     let host = mesh.api(1).account(&paid.payments[0].worker).unwrap();
     let earned_uftns: u64 = paid
@@ -47,11 +47,7 @@ fn remote_program_behaves_like_a_local_one() {
         .iter()
         .map(|payment| payment.price.base.0)
         .sum();
-    assert_eq!(
-        (host.balance_uftns.0, host.locked_earnings_uftns.0),
-        (0, earned_uftns),
-        "the ledger holds all that node 2 earned"
-    );
+    assert_eq!(host.balance_uftns.0, earned_uftns);
 }
 
 /// Node 2 has no money from the genesis, and has not earned any yet.

@@ -7,11 +7,12 @@ use crate::tree::Tree;
 
 /// The pure crates, from the lowest layer to the highest. They build and run without a network, a
 /// database or an async runtime.
-const PURE: [&str; 15] = [
+const PURE: [&str; 16] = [
     "p2p/backoff",
     "ledger",
     "consensus",
     "node/types",
+    "node/payments",
     "node/chain/core",
     "node/arrival/core",
     "node/membership/core",

@@ -12,6 +12,7 @@ use mesh30k_ledger::operation::{Operation, RetireCredits, TransferCredits};
 use mesh30k_ledger::types::{CarbonMass, TimeMs};
 
 use self::report::Grouping;
+use crate::cmd::task::pending_payments;
 use crate::output::note;
 use crate::render::Output;
 use crate::session::{NODE_KEY, Session};
@@ -117,7 +118,10 @@ impl Carbon {
                 session.execute(&key, Operation::TransferCredits(op))
             }
             Self::Declare(args) => declare::declare(session, &args),
-            Self::Show { account } => declare::show(session, &account),
+            Self::Show { account } => {
+                pending_payments::wait(session);
+                declare::show(session, &account)
+            }
             Self::Credits => credits(session),
         }
     }
@@ -129,6 +133,7 @@ fn load(session: &Session, args: &ReportArgs) -> Result<CarbonTotals> {
         None if args.by == Some(Grouping::Task) => Some(""),
         given => given,
     };
+    pending_payments::wait(session);
     let client = session.client()?;
     let mut totals = match prefix.map(str::to_ascii_lowercase) {
         Some(prefix) => {

@@ -267,7 +267,7 @@ fn evidence(observation: &Observation) -> Vec<(&'static str, String)> {
             ("signed", receipt.report.output),
             ("received", *found),
         ]),
-        Observation::Failure { escrow } => hashes(&[("escrow", *escrow)]),
+        Observation::Failure { task } => hashes(&[("task", *task)]),
     }
 }
 

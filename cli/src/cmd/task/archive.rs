@@ -114,10 +114,11 @@ pub(super) fn is_gone(error: &ClientError) -> bool {
 /// Returns an archive that came with its row, or that of a part that wrote nothing. This saves a
 /// request. A paid result may have been replaced since `row` was read, so it is always fetched.
 fn known_archive(row: &PartRow) -> Option<Vec<u8>> {
-    let result = row
-        .result
-        .as_ref()
-        .filter(|result| result.run.is_none_or(|run| run.payment.is_none()))?;
+    let result = row.result.as_ref().filter(|result| {
+        result
+            .run
+            .is_none_or(|run| run.cost_uftns.is_zero() && run.payment.is_none())
+    })?;
     let bytes = match &row.archive {
         Some(archive) => archive.clone().into_bytes().ok()?,
         None => output::archive(result.exit.clone(), b"", b""),

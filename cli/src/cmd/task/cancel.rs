@@ -112,10 +112,10 @@ impl Cancel {
     }
 }
 
-/// Cancels one task, waits for its refund, and reports its bill.
+/// Cancels one task, waits until its results are paid, and reports its bill.
 fn cancel_one(session: &Session, prefix: &str) -> Result<Output> {
     let (client, task) = via::find(session, prefix)?;
-    if task.is_settled {
+    if task.state.has_ended() {
         note("The task has already ended, so there is nothing to cancel.");
     }
     let task = run::cancel(&client, &task.id)?;

@@ -12,7 +12,6 @@ use anyhow::{Result, anyhow, bail};
 use mesh30k_api::tasks::{PartRow, RESULTS_PAGE_MAX, TaskSpec, TaskState, TaskStatus};
 use mesh30k_client::{ApiClient, ClientError};
 use mesh30k_ledger::types::Hash;
-use mesh30k_runtime::clock::monotonic;
 use mesh30k_terminal::count;
 use mesh30k_types::output::{Exit, Omission, OutputIndex, PathSample};
 
@@ -37,9 +36,6 @@ use crate::session::Session;
 /// Maximum memory for the streams of parts that wait for an earlier part, or for their archives.
 /// Further ones are fetched again.
 const BUFFERED_BYTES_MAX: u64 = 32 << 20;
-/// Maximum time that a JSON report waits for the refund, so that a halted ledger does not withhold
-/// it.
-const SETTLE_WAIT_MS: u64 = 30_000;
 
 /// The state of one command that fetches a task's results.
 pub(super) struct Delivery {
@@ -48,8 +44,6 @@ pub(super) struct Delivery {
     task: TaskStatus,
     streams: LocalStreams,
     destination: Option<Destination>,
-    /// Whether the command has followed the task to its end.
-    has_followed: bool,
     /// After a retry into the task's own directory, the parts that had succeeded before it.
     kept_parts: Option<BTreeSet<u32>>,
     /// The live output of the part whose streams are printed next.
@@ -126,7 +120,6 @@ impl Delivery {
             task,
             streams,
             destination,
-            has_followed: false,
             kept_parts: None,
             live: None,
             live_group: None,
@@ -162,7 +155,6 @@ impl Delivery {
 
     /// Delivers each part as soon as it has a result, until the task ends.
     pub(super) fn follow(mut self) -> Result<Self> {
-        self.has_followed = true;
         let result = self.deliver_all();
         self.conclude(result)
     }
@@ -349,20 +341,11 @@ impl Delivery {
         messages
     }
 
-    /// Returns the bill. The JSON report of a followed task also waits for the refund, so that its
-    /// amounts are final.
+    /// Returns the bill as it is now. The node may still be paying it.
     fn report(&self) -> Output {
         let client = self.client.clone();
-        let mut task = self.task.clone();
-        let has_followed = self.has_followed;
-        let mut out = Output::lazy(move || {
-            let deadline = monotonic().plus_ms(SETTLE_WAIT_MS);
-            while has_followed && !task.is_settled && monotonic() < deadline {
-                let polled = retrying(|| client.poll_task(&task.id, task.version));
-                task = polled.map_err(|error| with_advice(&task, error.into()))?;
-            }
-            report::whole(&client, &task)
-        });
+        let task = self.task.clone();
+        let mut out = Output::lazy(move || report::whole(&client, &task));
         out.hint(report::summary(
             &self.task,
             &report::hosts(&self.session, &self.client, &self.task),

@@ -1,5 +1,5 @@
-//! `mesh30k task escrow`: the escrows that a node opens for tasks. The node closes them itself,
-//! unless it has gone offline.
+//! `mesh30k task escrow`: a node opens an escrow for each payment, and releases it at once. One stays
+//! open only if the node goes offline in between.
 
 use anyhow::Result;
 use clap::Subcommand;
@@ -11,7 +11,7 @@ use crate::render::Output;
 use crate::session::{NODE_KEY, Session};
 use crate::units::utc;
 
-/// Show or cancel a task's escrow.
+/// Show or cancel the escrow of a payment.
 #[derive(Subcommand)]
 pub(crate) enum Escrow {
     /// Show an escrow's balance and paid parts.
@@ -21,7 +21,7 @@ pub(crate) enum Escrow {
         /// Escrow id.
         escrow: EscrowId,
     },
-    /// Cancel an escrow and refund the unpaid parts.
+    /// Cancel an open escrow and refund its balance.
     #[command(after_help = "Example: mesh30k task escrow cancel \
         5f0c9a1e5f0c9a1e5f0c9a1e5f0c9a1e5f0c9a1e5f0c9a1e5f0c9a1e5f0c9a1e --key bob")]
     Cancel {

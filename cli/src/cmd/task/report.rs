@@ -36,16 +36,24 @@ pub(super) fn summary(task: &TaskStatus, hosts: &str) -> String {
     } else {
         format!("; {}", emissions(bill))
     };
+    // Credits arrive with each payment.
     let credits = credits(bill)
+        .filter(|_| bill.owed_uftns.is_zero())
         .map(|mass| format!(", earning {mass} of credits"))
         .unwrap_or_default();
+    let paying = if is_paying(task) { ", being paid" } else { "" };
     format!(
-        "task {} {}{took}: {}{hosts}; {}{carbon}{credits}",
+        "task {} {}{took}: {}{hosts}; {}{paying}{carbon}{credits}",
         task.id.short(),
         task.outcome(),
         parts_done(task),
         cost(bill)
     )
+}
+
+/// Returns whether the node is still paying for a task's results.
+pub(super) fn is_paying(task: &TaskStatus) -> bool {
+    !task.is_settled && !task.bill.owed_uftns.is_zero()
 }
 
 /// Names the members that ran the task. The text is empty on a public network, and if no part was
@@ -140,7 +148,8 @@ fn parts_done(task: &TaskStatus) -> String {
         cached_parts,
         ..
     } = task.bill;
-    let paid_parts = if is_free(&task.bill) { 0 } else { paid_parts };
+    let is_paid = !is_free(&task.bill) && task.bill.owed_uftns.is_zero();
+    let paid_parts = if is_paid { paid_parts } else { 0 };
     let kinds = [
         (task.parts_failed, "failed"),
         (paid_parts, "paid"),
@@ -182,6 +191,9 @@ pub(super) fn cost(bill: &Bill) -> String {
     } else {
         format!(" (including a royalty of {royalty})")
     };
+    if !bill.owed_uftns.is_zero() {
+        return format!("about {}{included} + fees", bill.cost_uftns);
+    }
     format!(
         "{}{included} + {} in fees{}",
         bill.cost_uftns,
@@ -295,7 +307,15 @@ pub(super) fn cancelled(task: &TaskStatus) -> String {
     } else {
         ""
     };
-    format!("{}{warning}{stopping}", summary_with_refund(task))
+    let delay = match (task.state, &task.reason) {
+        (TaskState::Cancelled | TaskState::Done, Some(reason))
+            if is_paying(task) && task.failure.is_none() =>
+        {
+            format!("; the payment is {reason}")
+        }
+        _ => String::new(),
+    };
+    format!("{}{delay}{warning}{stopping}", summary(task, ""))
 }
 
 /// Returns whether a part of an ended task was stopped, and has left a result.
@@ -315,27 +335,6 @@ pub(super) fn stopped_hint(task: &TaskStatus) -> String {
         "To save the incomplete files of stopped parts, run `mesh30k task result {} --out DIR`.",
         task.id.short()
     )
-}
-
-fn summary_with_refund(task: &TaskStatus) -> String {
-    // The bill omits an escrow that is still opening.
-    if let (TaskState::Cancelled | TaskState::Done, false, Some(reason)) =
-        (task.state, task.is_settled, &task.reason)
-    {
-        return format!(
-            "{}; the refund continues in the background and is {reason}",
-            summary(task, "")
-        );
-    }
-    if is_free(&task.bill) && task.bill.locked_uftns.is_zero() {
-        return summary(task, "");
-    }
-    let refund = if task.is_settled {
-        "all unspent money is refunded".to_owned()
-    } else {
-        format!("the node is still refunding {}", task.bill.locked_uftns)
-    };
-    format!("{}; {refund}", summary(task, ""))
 }
 
 /// Prints the id of a task that continues in the background. Returns the exit code.
@@ -430,6 +429,24 @@ mod tests {
         assert_eq!(
             parts_done(&task),
             "4 parts (4 remote, 1 verified, 3 not verified)"
+        );
+    }
+
+    #[test]
+    fn summary_states_no_fees_or_credits_before_the_payment() {
+        let mut task = fixtures::task(1, TaskState::Done, &[(PartStatus::Done, 2)]);
+        task.bill = Bill {
+            cost_uftns: Uftns::ftns(2),
+            owed_uftns: Uftns::ftns(1),
+            fees_uftns: Uftns(1),
+            credits_ug: 1,
+            paid_parts: 2,
+            ..Bill::default()
+        };
+        let shown = summary(&task, "");
+        assert!(
+            shown.ends_with("2 parts (2 remote); about 2.000000 FTNS + fees, being paid"),
+            "{shown}"
         );
     }
 

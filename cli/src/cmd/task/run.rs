@@ -101,11 +101,6 @@ pub(crate) fn run(session: &Session, task: Prepared) -> Result<u8> {
         }
         return detach(&client, &task);
     }
-    let refund = if session.members().is_empty() {
-        " for the refund"
-    } else {
-        ""
-    };
     // Each of the two threads sends one event.
     let (sender, events) = sync_channel(2);
     let has_hung_up = on_interrupt(sender.clone())?;
@@ -135,7 +130,7 @@ pub(crate) fn run(session: &Session, task: Prepared) -> Result<u8> {
         },
         Event::Interrupted => {
             note(format_args!(
-                "cancelling task {id}; press Ctrl-C again to leave without waiting{refund}"
+                "cancelling task {id}; press Ctrl-C again to leave without waiting"
             ));
             let task = cancel(&client, &spec.id)?;
             let delivery = if is_native {
@@ -225,7 +220,7 @@ fn save_in_background(client: &ApiClient, task: &TaskStatus) -> Result<()> {
     collector::hand_over(client, task).with_context(advice)
 }
 
-/// Cancels a task and waits for the refund.
+/// Cancels a task, and waits until the results that it has are paid.
 pub(super) fn cancel(client: &ApiClient, id: &Hash) -> Result<TaskStatus> {
     let advice = || {
         format!(

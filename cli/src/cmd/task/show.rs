@@ -161,7 +161,7 @@ impl TaskView {
             .map(|code| format!(", exit code {code}"))
             .unwrap_or_default();
         let after: Vec<_> = task.after.iter().map(|id| id.short()).collect();
-        let locked = task.bill.locked_uftns;
+        let owed = task.bill.owed_uftns;
         let parts = count(task.parts as usize, "part");
         let unverified = report::unverified_parts(task);
         let mut fields = vec![
@@ -207,7 +207,7 @@ impl TaskView {
             ("used", self.used()),
             ("output", task.output_dir.clone()),
             ("cost", Some(cost(task))),
-            ("locked", (!locked.is_zero()).then(|| locked.to_string())),
+            ("owed", (!owed.is_zero()).then(|| owed.to_string())),
             ("payer", self.payer.clone()),
             ("carbon", carbon(&task.bill)),
             ("credits", report::credits(&task.bill)),
@@ -350,7 +350,7 @@ impl TaskView {
         };
         let origin = match run {
             Some(run) if run.is_verified => ", verified",
-            Some(run) if run.payment.is_some() && !run.cost_uftns.is_zero() => ", not verified",
+            Some(run) if !run.cost_uftns.is_zero() => ", not verified",
             None if row.result.is_some() => ", cached",
             _ => "",
         };

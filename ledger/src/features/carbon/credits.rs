@@ -8,6 +8,7 @@ use thiserror::Error;
 use super::{CreditRecord, CreditTotals, Footprint};
 use crate::defence::Defence;
 use crate::rejection::{Field, Rejection, SelfAction, within};
+use crate::state::StateError;
 use crate::types::{AccountId, CarbonMass, Uftns};
 use crate::working::{Call, ExecError, WorkingState};
 
@@ -179,7 +180,7 @@ pub(crate) fn offset(
     working: &mut WorkingState<'_>,
     id: &AccountId,
     carbon_ug: u64,
-) -> Result<u64, ExecError> {
+) -> Result<u64, StateError> {
     let mut record = credits(working, id)?;
     let offset_ug = record
         .retired_ug
@@ -190,20 +191,6 @@ pub(crate) fn offset(
         working.write(CreditRecord::key(id), &record);
     }
     Ok(offset_ug)
-}
-
-/// Makes retired credits usable again, because the part that they offset was refunded.
-pub(crate) fn undo_offset(
-    working: &mut WorkingState<'_>,
-    id: &AccountId,
-    offset_ug: u64,
-) -> Result<(), ExecError> {
-    if offset_ug > 0 {
-        let mut record = credits(working, id)?;
-        record.offset_ug = record.offset_ug.saturating_sub(offset_ug);
-        working.write(CreditRecord::key(id), &record);
-    }
-    Ok(())
 }
 
 /// Issues credits, for a computed saving or an import that was approved by vote. Returns the amount
@@ -260,7 +247,7 @@ fn add(working: &mut WorkingState<'_>, to: &AccountId, amount_ug: u64) -> Result
     Ok(())
 }
 
-fn credits(working: &WorkingState<'_>, id: &AccountId) -> Result<CreditRecord, ExecError> {
+fn credits(working: &WorkingState<'_>, id: &AccountId) -> Result<CreditRecord, StateError> {
     Ok(working.read(&CreditRecord::key(id))?.unwrap_or_default())
 }
 

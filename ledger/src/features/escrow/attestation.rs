@@ -10,8 +10,7 @@ use crate::keys::{PublicKey, SecretKey, Signature, verify};
 use crate::signing::{ChainContext, Domain, signing_hash};
 use crate::types::{Hash, NodeId};
 
-/// A validator's statement that it got a different output than a report names, by running the job
-/// or by decrypting the sealed output.
+/// A validator's statement that it ran the job, and got a different output than a report names.
 #[derive(
     Debug,
     Clone,

@@ -44,7 +44,8 @@ pub(super) fn refund(
     Ok(())
 }
 
-/// Refunds an open escrow's remaining funds and stores its final status. Returns the amount.
+/// Refunds an open escrow's remaining funds, stores its final status and schedules its deletion.
+/// Returns the amount.
 pub(super) fn close(
     working: &mut WorkingState<'_>,
     id: &EscrowId,
@@ -54,29 +55,16 @@ pub(super) fn close(
     let amount = escrow.locked;
     refund(working, &escrow, amount)?;
     working.unschedule(escrow.deadline.planned, &Due::EscrowDeadline(*id))?;
-    store(
-        working,
-        id,
-        &Escrow {
-            status,
-            locked: Uftns::ZERO,
-            mandate: None,
-            ..escrow
-        },
-    )?;
-    Ok(amount)
-}
 
-/// Stores a changed escrow. If nothing can change it any more, schedules its deletion.
-pub(super) fn store(
-    working: &mut WorkingState<'_>,
-    id: &EscrowId,
-    escrow: &Escrow,
-) -> Result<(), ExecError> {
-    working.write(Escrow::key(id), escrow);
-    if escrow.status != EscrowStatus::Open && escrow.locked_parts == 0 {
-        let delete_at = working.steady_now()?.plus_ms(CLOSED_ESCROW_MS);
-        working.schedule(delete_at, &Due::DeleteEscrow(*id));
-    }
-    Ok(())
+    let closed = Escrow {
+        status,
+        locked: Uftns::ZERO,
+        mandate: None,
+        ..escrow
+    };
+    working.write(Escrow::key(id), &closed);
+
+    let delete_at = working.steady_now()?.plus_ms(CLOSED_ESCROW_MS);
+    working.schedule(delete_at, &Due::DeleteEscrow(*id));
+    Ok(amount)
 }

@@ -4,7 +4,7 @@ use borsh::{BorshDeserialize, BorshSerialize};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use super::{Attestation, TaskReceipt, TaskReport, hash_lock};
+use super::{Attestation, TaskReceipt, TaskReport};
 use crate::defence::Defence;
 use crate::features::staking::StakeRole;
 use crate::features::staking::slash::{Slashed, penalize};
@@ -21,11 +21,11 @@ const WHOLE_BOND_PPM: u64 = 1_000_000;
 
 /// Proves that a host signed a false receipt. Slashes the host account's whole host bond, including
 /// stake that is unbonding, and jails the account even if it has no bond. Each receipt is punished
-/// once. If the ledger still holds the receipt's payment, it refunds it.
+/// once. A proof refunds no payment.
 ///
 /// Anyone may send the proof and receives `slash_reward_ppm` of the bond. The rest is burned, so a
 /// host that accuses itself from another account always loses. The receipts of a jailed host remain
-/// payable, because a requester must pay to decrypt an output that it has already verified.
+/// payable, because a requester may still owe it for correct results.
 #[derive(
     Debug,
     Clone,
@@ -39,7 +39,7 @@ const WHOLE_BOND_PPM: u64 = 1_000_000;
 )]
 pub struct ProveFalseReceipt {
     /// Must be signed by the host's current key, or by a key that it replaced within the unbonding
-    /// period, unless the ledger holds its payment.
+    /// period.
     pub receipt: Box<TaskReceipt>,
     /// Attestations by a quorum of the current validators, in any order. Others are ignored.
     pub attestations: Vec<Attestation>,
@@ -51,16 +51,14 @@ impl ProveFalseReceipt {
         working: &mut WorkingState<'_>,
         call: &Call,
     ) -> Result<Slashed, ExecError> {
-        let report = &self.receipt.report;
-        let context = working.chain.context;
-        must_be_unpunished(working, report)?;
+        let punished = punished_key(working, &self.receipt.report);
+        if working.get(&punished)?.is_some() {
+            return Err(Rejection::AlreadyDone(Done::OffencePunished).into());
+        }
         let host = signer(working, &self.receipt)?;
         self.check_quorum(working)?;
-        let punished = punished_key(working, report);
+
         working.write(punished, &call.id);
-        if Defence::RefundOnProof.is_on() {
-            hash_lock::refund(working, &report.payment_id(&context))?;
-        }
         let (amount, reward) = penalize(
             working,
             &host,
@@ -105,20 +103,12 @@ impl ProveFalseReceipt {
 }
 
 /// Returns the account that is liable for a receipt.
-///
-/// The release has checked the signatures of a locked payment's report. A host therefore stays
-/// liable during the lock, even if it is deregistered or replaces its key.
 pub(crate) fn signer(
     working: &WorkingState<'_>,
     receipt: &TaskReceipt,
 ) -> Result<AccountId, ExecError> {
     let report = &receipt.report;
     let context = &working.chain.context;
-    // The id covers everything but the seal.
-    let locked = hash_lock::read_locked(working, &report.payment_id(context))?;
-    if let Some(payment) = locked.filter(|payment| report.seal == Some(payment.seal)) {
-        return Ok(payment.worker);
-    }
     let host: NodeRecord = working
         .read(&NodeRecord::key(report.host))?
         .ok_or(Rejection::UnknownNode(report.host))?;
@@ -132,17 +122,6 @@ pub(crate) fn signer(
         Ok(host.account)
     } else {
         Err(Rejection::BadHostSignature.into())
-    }
-}
-
-/// Rejects a report that was already proven false.
-pub(super) fn must_be_unpunished(
-    working: &WorkingState<'_>,
-    report: &TaskReport,
-) -> Result<(), ExecError> {
-    match working.get(&punished_key(working, report))? {
-        Some(_) => Err(Rejection::AlreadyDone(Done::OffencePunished).into()),
-        None => Ok(()),
     }
 }
 

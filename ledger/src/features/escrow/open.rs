@@ -117,7 +117,7 @@ impl EscrowOpen {
             locked,
             released: vec![0; bytes],
             released_parts: 0,
-            locked_parts: 0,
+            last_release: None,
             deadline: working.set_deadline(self.release_deadline, &Due::EscrowDeadline(call.id)),
             status: EscrowStatus::Open,
         };

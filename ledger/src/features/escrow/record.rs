@@ -8,14 +8,14 @@ use crate::features::pricing::ChargeTerms;
 use crate::records::Deadline;
 use crate::state::keyspace;
 use crate::state::keyspace::key;
-use crate::types::{AccountId, Capabilities, EscrowId, Hash, Purpose, Uftns};
+use crate::types::{AccountId, Capabilities, EscrowId, Hash, Purpose, TxId, Uftns};
 
 /// Maximum number of parts in a task.
 pub const MAX_PARTS: u32 = 4_096;
 /// Maximum lifetime of an escrow: one year, so that funds are never locked indefinitely.
 pub const MAX_ESCROW_MS: u64 = 365 * 24 * 3_600 * 1_000;
-/// How long the record of a closed escrow is kept after its last payment: 30 days. A node that was
-/// offline reads it to learn which parts it has paid.
+/// How long the record of a closed escrow is kept: 30 days. A node that was offline reads it to
+/// learn which parts it has paid.
 pub const CLOSED_ESCROW_MS: u64 = 30 * 24 * 3_600 * 1_000;
 
 /// Funds locked for a task.
@@ -59,8 +59,8 @@ pub struct Escrow {
     pub released: Vec<u8>,
     /// Number of released parts.
     pub released_parts: u32,
-    /// Number of released parts whose payment the ledger still holds.
-    pub locked_parts: u32,
+    /// The transaction of the latest release. With it, a payer needs to store only the escrow's id.
+    pub last_release: Option<TxId>,
     /// Time at which the remaining funds are refunded.
     pub deadline: Deadline,
     /// The current status.

@@ -5,28 +5,27 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
-use super::close::{close, refund, store};
-use super::false_receipt::must_be_unpunished;
+use super::close::{close, refund};
 use super::own::managed_open_escrow;
-use super::payout::pay_out;
-use super::{Escrow, EscrowStatus, TaskReceipt, TaskReport, hash_lock, mandate_record};
-use crate::defence::Defence;
+use super::{Escrow, EscrowStatus, MAX_RECEIPT_RUNS, TaskReceipt, TaskReport, mandate_record};
 use crate::features::carbon::report_intensity::MAX_INTENSITY_MG_PER_KWH;
 use crate::features::carbon::{Footprint, counted_energy_mj, credits, estimated_energy_mj};
-use crate::features::market::revenue::count_run;
+use crate::features::market::revenue::pay_runs;
 use crate::features::members::WorkTotals;
-use crate::features::pricing::{Price, PriceInput, price};
+use crate::features::pricing::{ChargeTerms, Price, PriceInput, price};
 use crate::features::topology::{AgentRecord, NodeRecord};
+use crate::movement::Reason;
 use crate::parameters::Parameter;
+use crate::records::Regions;
 use crate::rejection::{Field, Rejection, within};
+use crate::state::StateError;
 use crate::types::{
-    AccountId, Capabilities, CarbonMass, ClusterId, EscrowId, Purpose, Scope, Uftns,
+    AccountId, Capabilities, CarbonMass, ClusterId, EscrowId, Hash, Purpose, Scope, Uftns,
 };
 use crate::working::{Call, ExecError, WorkingState};
 
 /// Accepts one part of a task. The sender must be the escrow's opener or manager. Pays the
-/// receipt's price and the charges, and refunds the rest of the part's funds. If the receipt has a
-/// seal, the ledger holds the price and the charges until the host has revealed the key.
+/// receipt's price and the charges at once, and refunds the rest of the part's funds.
 #[derive(
     Debug,
     Clone,
@@ -86,8 +85,7 @@ pub struct PartReleased {
     pub footprint: Footprint,
     /// The part of the charged footprint that the opener's retired credits offset, in micrograms.
     pub offset_ug: u64,
-    /// The carbon credits that the opener earned, in micrograms. A locked payment brings them when
-    /// it is paid out.
+    /// The carbon credits that the opener earned, in micrograms.
     pub credits_ug: u64,
     /// The amount refunded to the opener.
     pub returned: Uftns,
@@ -104,29 +102,82 @@ impl EscrowRelease {
         let mut escrow = managed_open_escrow(working, call, &id)?;
         check_part(working, &escrow, report)?;
         let host = check_receipt(working, escrow.capability, &self.receipt)?;
+
         let mut released = assess(working, (id, &escrow), (report, self.deficit_ug), &host)?;
-        pay(working, &mut escrow, report, &mut released)?;
+        pay(working, &escrow, report, &released)?;
+        if released.credits_ug > 0 {
+            released.credits_ug = credits::issue(working, &escrow.opener, released.credits_ug)?;
+        }
         working.count_usage(
             &escrow.opener,
             &host.account,
             &WorkTotals::of_part(report, &released.footprint),
         )?;
+
         let spent = released.price.total.saturating_add(released.returned);
         escrow.locked = escrow
             .locked
             .checked_sub(spent)
             .ok_or(Rejection::AmountOverflow)?;
         escrow.mark_released(report.part);
+        escrow.last_release = Some(call.id);
         if escrow.released_parts == escrow.parts {
             close(working, &id, escrow, EscrowStatus::Settled)?;
         } else {
-            store(working, &id, &escrow)?;
+            working.write(Escrow::key(&id), &escrow);
         }
         Ok(released)
     }
 }
 
-/// Computes a part's footprint and price, and uses the opener's retired credits.
+/// What a report costs its payer.
+pub(crate) struct Cost {
+    pub(crate) price: Price,
+    /// The footprint on which the carbon charge and the credits are based.
+    charged: Footprint,
+    /// The part of that footprint that the payer's retired credits offset, in micrograms.
+    offset_ug: u64,
+}
+
+/// Computes the cost of a report whose charges are limited to `reserve`, and uses the payer's
+/// retired credits. It does not validate the report.
+pub(crate) fn cost(
+    working: &mut WorkingState<'_>,
+    payer: &AccountId,
+    (terms, reserve): (ChargeTerms, Uftns),
+    (report, host): (&TaskReport, &NodeRecord),
+    regions: &Regions,
+) -> Result<Cost, StateError> {
+    let charged = working.footprint(
+        estimated_energy_mj(report.fuel, report.tokens),
+        (host, report.intensity_mg_per_kwh),
+        payer,
+        regions,
+    )?;
+
+    // Retired credits replace only a charge that the reserve could pay, so an invented footprint
+    // cannot use them up.
+    let chargeable_ug = reserve
+        .0
+        .saturating_mul(1_000_000)
+        .checked_div(terms.carbon_price)
+        .unwrap_or(0);
+    let offset_ug = credits::offset(working, payer, charged.carbon_ug.min(chargeable_ug))?;
+
+    let price = price(&PriceInput {
+        base: report.price,
+        reserve,
+        carbon_ug: charged.carbon_ug.saturating_sub(offset_ug),
+        terms,
+    });
+    Ok(Cost {
+        price,
+        charged,
+        offset_ug,
+    })
+}
+
+/// Computes a part's footprint, price and credits, and uses the opener's retired credits.
 fn assess(
     working: &mut WorkingState<'_>,
     (id, escrow): (EscrowId, &Escrow),
@@ -136,14 +187,13 @@ fn assess(
     let opener = &escrow.opener;
     let terms = escrow.terms;
     let reserve = escrow.reserve_per_part;
-    let grid = (host, report.intensity_mg_per_kwh);
     let regions = working.regions()?;
-    let charged = working.footprint(
-        estimated_energy_mj(report.fuel, report.tokens),
-        grid,
-        opener,
-        &regions,
-    )?;
+    let Cost {
+        price,
+        charged,
+        offset_ug,
+    } = cost(working, opener, (terms, reserve), (report, host), &regions)?;
+
     // A host can claim any size for its model, so only `charged` may move money or credits.
     let counted_mj = counted_energy_mj(
         report.fuel,
@@ -154,25 +204,12 @@ fn assess(
     let footprint = if counted_mj == charged.energy_mj {
         charged
     } else {
+        let grid = (host, report.intensity_mg_per_kwh);
         working.footprint(counted_mj, grid, opener, &regions)?
     };
-    // Retired credits replace only a charge that the reserve could pay, so an invented footprint
-    // cannot use them up.
-    let chargeable_ug = reserve
-        .0
-        .saturating_mul(1_000_000)
-        .checked_div(terms.carbon_price)
-        .unwrap_or(0);
-    let offset_ug = credits::offset(working, opener, charged.carbon_ug.min(chargeable_ug))?;
+
     // Work on one's own node earns no credits.
     let is_own = [escrow.opener, escrow.manager].contains(&host.account);
-    let carbon_ug = charged.carbon_ug.saturating_sub(offset_ug);
-    let price = price(&PriceInput {
-        base: report.price,
-        reserve,
-        carbon_ug,
-        terms,
-    });
     let uftns_per_g = terms
         .carbon_price
         .max(working.parameter(Parameter::CarbonPrice));
@@ -181,6 +218,7 @@ fn assess(
     } else {
         credits::earned_ug(&charged, deficit_ug, price.unrecoverable(), uftns_per_g)
     };
+
     let limit = escrow.amount_per_part.checked_add(reserve);
     let returned = limit
         .and_then(|limit| limit.checked_sub(price.total))
@@ -199,34 +237,35 @@ fn assess(
     })
 }
 
-/// Pays out or holds one part's price, and returns the rest of its funds to the opener.
+/// Moves a part's price to its host, the funds and the program's sellers, and returns the rest of
+/// the part's funds to the opener.
 fn pay(
     working: &mut WorkingState<'_>,
-    escrow: &mut Escrow,
+    escrow: &Escrow,
     report: &TaskReport,
-    released: &mut PartReleased,
+    released: &PartReleased,
 ) -> Result<(), ExecError> {
-    let PartReleased {
-        price,
-        worker,
-        returned,
-        credits_ug,
-        ..
-    } = *released;
+    let price = &released.price;
+    let income = if escrow.capability == Capabilities::INFER {
+        Reason::ModelIncome
+    } else {
+        Reason::TaskIncome
+    };
+    working.uncount_locked(price.total)?;
+    working.credit(&released.worker, price.base, income)?;
+
+    working.add_to_treasury(price.premium)?;
+    let totals = &mut working.globals_mut().totals;
+    totals.carbon_pool = totals
+        .carbon_pool
+        .checked_add(price.carbon)
+        .ok_or(Rejection::AmountOverflow)?;
     if let Some(listing) = &escrow.listing {
-        count_run(working, listing, (&escrow.opener, &worker))?;
+        let parties = (&escrow.opener, &released.worker);
+        pay_runs(working, listing, parties, price, report.runs)?;
     }
-    match report.seal {
-        Some(seal) if Defence::KeyBeforePayment.is_on() => {
-            // A host could otherwise use up the only proof before it is paid.
-            must_be_unpunished(working, report)?;
-            let id = report.payment_id(&working.chain.context);
-            hash_lock::begin(working, &id, seal, released)?;
-            escrow.locked_parts = escrow.locked_parts.saturating_add(1);
-        }
-        _ => released.credits_ug = pay_out(working, escrow, &worker, &price, credits_ug)?,
-    }
-    refund(working, escrow, returned)?;
+
+    refund(working, escrow, released.returned)?;
     let offset = escrow.terms.carbon(released.offset_ug);
     if let Some(mandate) = escrow.mandate {
         mandate_record::adjust(working, &mandate, |used| used.saturating_add(offset))?;
@@ -306,12 +345,23 @@ fn check_part(
             limit: escrow.amount_per_part,
         });
     }
+    check_runs(report)?;
     within(
         Field::Intensity,
         report.intensity_mg_per_kwh.unwrap_or(0),
         0,
         MAX_INTENSITY_MG_PER_KWH,
     )
+}
+
+/// Checks the number of runs. A report that names an input or an output is for a single run.
+fn check_runs(report: &TaskReport) -> Result<(), Rejection> {
+    let max = if report.input == Hash::ZERO && report.output == Hash::ZERO {
+        MAX_RECEIPT_RUNS
+    } else {
+        1
+    };
+    within(Field::Runs, report.runs.into(), 1, max.into())
 }
 
 /// Rejects the work if the agent, its cluster or its sector is frozen.

@@ -11,6 +11,8 @@ use crate::types::{AgentId, Hash, NodeId, Uftns};
 
 /// Metered fuel in one unit of work.
 pub const FUEL_PER_UNIT: u64 = 1_000_000;
+/// Maximum number of runs whose sums one report can state.
+pub const MAX_RECEIPT_RUNS: u32 = 256;
 
 /// Methods of determining energy use, from most to least accurate.
 #[derive(
@@ -69,34 +71,8 @@ impl EnergyMethod {
     }
 }
 
-/// A host's commitment to an encrypted output and to its key.
-#[derive(
-    Debug,
-    Clone,
-    Copy,
-    PartialEq,
-    Eq,
-    BorshSerialize,
-    BorshDeserialize,
-    Serialize,
-    Deserialize,
-    JsonSchema,
-)]
-pub struct Seal {
-    /// Hash of the encrypted output.
-    pub ciphertext: Hash,
-    /// Hash of the key. The host is paid only if it reveals that key.
-    pub lock: Hash,
-}
-
-impl Seal {
-    /// Returns the hash lock that `output_key` opens.
-    pub fn lock_of(output_key: &Hash) -> Hash {
-        Hash::derive("mesh30k output lock v1", &[output_key.as_bytes()])
-    }
-}
-
-/// A report on one part of a task. The host and the agent both sign it.
+/// A report on one run of a task's part, or on the sums of several runs. The host and the agent
+/// both sign it.
 #[derive(
     Debug,
     Clone,
@@ -112,16 +88,17 @@ impl Seal {
 pub struct TaskReport {
     /// The task id from the escrow.
     pub task: Hash,
-    /// Zero-based index of the part.
+    /// Zero-based index of the escrow's part that pays for the report.
     pub part: u32,
     /// Hash of the module that ran.
     pub module: Hash,
-    /// Hash of the part's job, which covers all of its inputs.
+    /// Hash of the part's job, which covers all of its inputs. Zero for several runs.
     pub input: Hash,
-    /// Hash of the part's output.
+    /// Hash of the part's output. Zero for several runs.
     pub output: Hash,
-    /// Set if the host delivered the output encrypted.
-    pub seal: Option<Seal>,
+    /// The number of runs whose sums the report states, from 1 to 256. A host can claim any number,
+    /// so it appears in statistics, but moves no money and weighs no rating.
+    pub runs: u32,
     /// Exit code. A part that failed is paid like any other.
     pub exit_code: i32,
     /// Metered fuel.
@@ -174,16 +151,6 @@ impl TaskReport {
     /// Returns the hash that the host and the agent sign.
     pub fn signing_hash(&self, context: &ChainContext) -> Hash {
         signing_hash(Domain::TaskReceipt, context, &encode(self))
-    }
-
-    /// Returns the id of the [`LockedPayment`](super::LockedPayment) for this report. It covers
-    /// everything but the seal, so the host can derive the output's key from it.
-    pub fn payment_id(&self, context: &ChainContext) -> Hash {
-        Self {
-            seal: None,
-            ..*self
-        }
-        .signing_hash(context)
     }
 
     /// Signs the report with the host key and the agent key.

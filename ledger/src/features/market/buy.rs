@@ -105,7 +105,7 @@ impl Buy {
         if listing.item == Item::Credits {
             transfer(working, &listing.seller, &buyer, self.quantity)?;
         }
-        distribute(working, &mut listing, price, Reason::Sale, true)?;
+        distribute(working, &mut listing, price, Reason::Sale, 1)?;
         listing.terms.stock = listing.terms.stock.saturating_sub(self.quantity);
         listing.is_open = listing.terms.stock > 0 || !listing.item.is_divisible();
         let purchase = purchase_after(working, (&id, &mut listing), &buyer, price, fee)?;

@@ -107,7 +107,7 @@ pub struct Payee {
 pub struct Impact {
     /// Number of accounts that have bought the item or paid for a task with it.
     pub buyers: u64,
-    /// Number of released task parts that ran the program or called the agent.
+    /// Number of paid runs of the program or calls to the agent, as their hosts have stated it.
     pub runs: u64,
     /// Number of sales and runs of the listings that are derived from this one.
     pub citations: u64,

@@ -8,7 +8,7 @@ use thiserror::Error;
 use super::{Listing, Purchase};
 use crate::defence::Defence;
 use crate::rejection::{Field, Missing, Rejection, within};
-use crate::types::{AccountId, Hash, Uftns};
+use crate::types::{Hash, Uftns};
 use crate::working::{Call, ExecError, WorkingState};
 
 /// Rates a listing that the sender has bought from, or has paid a task for. It replaces the
@@ -76,28 +76,6 @@ impl Rate {
             weight: purchase.weight,
         })
     }
-}
-
-/// Updates the weight of a buyer's rating after a locked payment, because buyers usually rate
-/// before the lock ends.
-pub(crate) fn reweigh(
-    working: &mut WorkingState<'_>,
-    id: &Hash,
-    buyer: &AccountId,
-) -> Result<(), ExecError> {
-    let key = Purchase::key(buyer, id);
-    let Some(purchase) = working.read::<Purchase>(&key)? else {
-        return Ok(());
-    };
-    let Some(stars) = purchase.stars else {
-        return Ok(());
-    };
-    // An overflow keeps the old weight, because it must not stop the payment.
-    if let Some((listing, purchase)) = with_rating(working.listing(id)?, purchase, stars) {
-        working.write(key, &purchase);
-        working.write(Listing::key(id), &listing);
-    }
-    Ok(())
 }
 
 /// Returns both records with the buyer's rating replaced, or `None` on overflow.

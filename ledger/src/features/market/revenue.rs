@@ -37,47 +37,21 @@ fn is_use(listing: &Listing, requester: &AccountId, host: &AccountId) -> bool {
         && (!matches!(listing.item, Item::Agent(_)) || *host == listing.seller)
 }
 
-/// Counts a released part as a use of the listing that its escrow names. The requester may then
-/// rate the listing.
-pub(crate) fn count_run(
-    working: &mut WorkingState<'_>,
-    id: &Hash,
-    (requester, host): (&AccountId, &AccountId),
-) -> Result<(), ExecError> {
-    let mut listing = working.listing(id)?;
-    if is_use(&listing, requester, host) {
-        listing.impact.runs = listing.impact.runs.saturating_add(1);
-        let purchase = purchase_after(
-            working,
-            (id, &mut listing),
-            requester,
-            Uftns::ZERO,
-            Uftns::ZERO,
-        )?;
-        working.write(Purchase::key(requester, id), &purchase);
-        working.write(Listing::key(id), &listing);
-    }
-    Ok(())
-}
-
-/// Pays the royalty of a part whose payment is final, and adds its cost to the requester's
-/// purchase.
-pub(crate) fn pay_run(
+/// Pays the royalty of a released receipt, and counts its `runs` as uses of the listing that its
+/// escrow names. The requester may then rate the listing.
+pub(crate) fn pay_runs(
     working: &mut WorkingState<'_>,
     id: &Hash,
     (requester, host): (&AccountId, &AccountId),
     price: &Price,
+    runs: u32,
 ) -> Result<(), ExecError> {
     let mut listing = working.listing(id)?;
     let is_counted = is_use(&listing, requester, host);
+    let uses = if is_counted { u64::from(runs) } else { 0 };
+
     let paid = if !matches!(listing.item, Item::Agent(_)) {
-        distribute(
-            working,
-            &mut listing,
-            price.royalty,
-            Reason::Royalty,
-            is_counted,
-        )?;
+        distribute(working, &mut listing, price.royalty, Reason::Royalty, uses)?;
         price.royalty
     } else if is_counted {
         listing.impact.earned = listing.impact.earned.saturating_add(price.base);
@@ -85,7 +59,9 @@ pub(crate) fn pay_run(
     } else {
         return Ok(());
     };
+
     if is_counted {
+        listing.impact.runs = listing.impact.runs.saturating_add(uses);
         let lost = price.unrecoverable().share(LOST_CHARGES_PPM);
         let purchase = purchase_after(working, (id, &mut listing), requester, paid, lost)?;
         working.write(Purchase::key(requester, id), &purchase);
@@ -94,21 +70,21 @@ pub(crate) fn pay_run(
     Ok(())
 }
 
-/// Credits revenue to the listing's payees, rounded down, and the rest to its seller. The caller
-/// stores the listing.
+/// Credits revenue to the listing's payees, rounded down, and the rest to its seller. Each payee
+/// also gets `citations`. The caller stores the listing.
 pub(super) fn distribute(
     working: &mut WorkingState<'_>,
     listing: &mut Listing,
     revenue: Uftns,
     seller_reason: Reason,
-    is_citation: bool,
+    citations: u64,
 ) -> Result<(), ExecError> {
     let mut rest = revenue;
     for payee in &listing.payees {
         let share = revenue.share(payee.ppm.into());
         rest = rest.checked_sub(share).ok_or(Rejection::AmountOverflow)?;
         let mut ancestor = working.listing(&payee.listing)?;
-        ancestor.impact.citations = ancestor.impact.citations.saturating_add(is_citation.into());
+        ancestor.impact.citations = ancestor.impact.citations.saturating_add(citations);
         ancestor.impact.earned = ancestor.impact.earned.saturating_add(share);
         working.write(Listing::key(&payee.listing), &ancestor);
         working.credit(&payee.account, share, Reason::Royalty)?;

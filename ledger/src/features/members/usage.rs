@@ -72,7 +72,7 @@ impl Usage {
 impl WorkTotals {
     pub(crate) const fn of_part(report: &TaskReport, footprint: &Footprint) -> Self {
         Self {
-            parts: 1,
+            parts: report.runs as u64,
             fuel: report.fuel,
             cpu_us: 0,
             energy_mj: footprint.energy_mj,

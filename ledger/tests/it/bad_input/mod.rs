@@ -14,7 +14,7 @@ mod scene;
 mod table;
 
 use crate::common::{World, key, mesh};
-use crate::{locked_payments, update_agents};
+use crate::update_agents;
 use mesh30k_ledger::codec::{decode, encode};
 use mesh30k_ledger::invariants;
 use mesh30k_ledger::keys::SecretKey;
@@ -44,8 +44,6 @@ pub fn for_examples(mut each: impl FnMut(&World, SecretKey, Operation)) {
         key(1),
         update_agents::update(&[1], true),
     );
-    let (holding, reveal) = locked_payments::example();
-    each(&holding, key(1), reveal);
     let (checking, operations) = crate::readiness::examples();
     for op in operations {
         each(&checking, key(1), op);

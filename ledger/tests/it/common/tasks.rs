@@ -88,7 +88,7 @@ pub fn report(part: u32) -> TaskReport {
         module: Hash::of(b"module"),
         input: Hash::of(b"in"),
         output: Hash::of(b"out"),
-        seal: None,
+        runs: 1,
         exit_code: 0,
         fuel: 4_500_000,
         tokens: 300,
@@ -100,6 +100,16 @@ pub fn report(part: u32) -> TaskReport {
         intensity_mg_per_kwh: Some(380_000),
         host: NodeId(1),
         agent: AgentId(1),
+    }
+}
+
+/// Returns a report that states the figures of [`report`] as the sums of `runs` runs.
+pub fn sum_report(runs: u32) -> TaskReport {
+    TaskReport {
+        input: Hash::ZERO,
+        output: Hash::ZERO,
+        runs,
+        ..report(0)
     }
 }
 

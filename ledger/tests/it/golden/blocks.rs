@@ -17,11 +17,11 @@ use mesh30k_ledger::state::{ChangeSet, MemoryState};
 use mesh30k_ledger::types::{Hash, PERIOD_MS};
 
 use super::golden_file;
+use crate::bad_input;
 use crate::common::economy::HOUR_MS;
 use crate::common::recording::{BlockResult, Entry, record};
 use crate::common::{World, genesis};
 use crate::sequence::{Driver, Trusting};
-use crate::{bad_input, locked_payments};
 
 const RANDOM_STEPS: u64 = 1_500;
 
@@ -37,8 +37,6 @@ fn scenarios() {
         world.must(&sender, op);
         let_deadlines_pass(world);
     });
-    // This host withholds its key.
-    let_deadlines_pass(locked_payments::example().0);
     Driver::new(1).run(RANDOM_STEPS, RANDOM_STEPS, |_| {});
 }
 

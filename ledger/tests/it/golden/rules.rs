@@ -134,7 +134,7 @@ fn no_rule_has_changed() {
     });
     let stored = String::from_utf8(stored).unwrap();
     assert!(
-        stored.contains("REVEAL_WINDOW_MS") && stored.contains("MAX_LEASES"),
+        stored.contains("CLOSED_ESCROW_MS") && stored.contains("MAX_LEASES"),
         "the file lacks known rules"
     );
     let current: BTreeSet<String> = current.iter().map(|line| without_layout(line)).collect();

@@ -7,7 +7,7 @@ use mesh30k_ledger::query::{self, CarbonReport};
 use mesh30k_ledger::types::{NodeId, Uftns};
 
 use crate::common::mesh::{free_batch, free_work, genesis, mesh, remove};
-use crate::common::tasks::{self, escrow_terms, receipt, report};
+use crate::common::tasks::{self, escrow_terms, receipt};
 use crate::common::{World, id_of, key, region};
 
 #[test]
@@ -22,7 +22,7 @@ fn free_work_is_counted_and_stays_in_the_report_after_a_removal() {
     let report = TaskReport {
         price: Uftns::ZERO,
         intensity_mg_per_kwh: Some(1_000_000),
-        ..report(0)
+        ..tasks::sum_report(3)
     };
     let release = Operation::EscrowRelease(EscrowRelease {
         escrow,
@@ -38,7 +38,7 @@ fn free_work_is_counted_and_stays_in_the_report_after_a_removal() {
     // A private mesh estimates energy from fuel and tokens, and uses the host's reading of the
     // intensity.
     let part = WorkTotals {
-        parts: 1,
+        parts: 3,
         fuel: report.fuel,
         cpu_us: 0,
         energy_mj: 90_014,

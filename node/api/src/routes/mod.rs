@@ -171,7 +171,7 @@ routes! {
     /// Get a task's timeline, oldest first
     TASK_TIMELINE: GET "/v1/tasks/{id}/timeline", FollowWork + via,
         at Text => Vec<tasks::TimelineEntry>;
-    /// Cancel a task and wait up to 20 seconds for the refund
+    /// Cancel a task and wait up to 20 seconds until its results are paid
     CANCEL_TASK: POST "/v1/tasks/{id}/cancel", FollowWork + via, at Text => tasks::TaskStatus;
     /// Run the unfinished or failed parts of a task again
     RETRY_TASK: POST "/v1/tasks/{id}/retry", SubmitTasks + via,

@@ -149,14 +149,13 @@ impl StateQuota {
 /// Returns whether `op` can create a [`query::CreatedRecord`]. Votes go on, because the proposals
 /// limit them.
 const fn adds_records(op: &Operation) -> bool {
-    match op {
-        Operation::EscrowRelease(release) => release.receipt.report.seal.is_some(),
+    matches!(
+        op,
         Operation::EscrowOpen(_)
-        | Operation::Publish(_)
-        | Operation::Buy(_)
-        | Operation::Propose(_) => true,
-        _ => false,
-    }
+            | Operation::Publish(_)
+            | Operation::Buy(_)
+            | Operation::Propose(_)
+    )
 }
 
 fn unknown_recipient(

@@ -1,8 +1,8 @@
 //! Streamed calls to language models.
 //!
-//! A task stores its result before it pays, and pays before it can read the result. That suits
-//! batch work, but not a chat. A model call is therefore not a task: it lives in memory, and the
-//! requester pays after it has read the tokens.
+//! A task stores its whole result before anyone reads it. That suits batch work, but not a chat. A
+//! model call is therefore not a task, and lives in memory. It is paid like one, with
+//! `mesh30k-payments`.
 //!
 //! - [`Models`] is the requester's side. It routes a [`ModelCall`], fails over, and returns an
 //!   [`Answer`].
@@ -30,7 +30,8 @@
 //! - The requester pays only for tokens that it has received, except for a small allowance (see
 //!   `client::debts`).
 //! - A host delivers at most 512 unpaid generated tokens of one answer, and starts no answer for an
-//!   account with a charge that is more than 5 s old.
+//!   account with a charge that is more than 5 s old. Tokens also take the account's credit. Without
+//!   credit, they are paid before their delivery.
 //! - A spending token is charged before the tokens are read, so it never exceeds its limit.
 //! - A host that has missed the replacement or the removal of a model does not answer with the old
 //!   file.

@@ -303,8 +303,12 @@ impl Worker {
                 status = task.changed(status.version) => status,
             };
         }
-        // A task pays nothing after it has ended, so the bill is final although the escrows are not
-        // yet refunded.
+        // The cost is an estimate until it is paid, and the run's budget needs the exact one.
+        if !status.bill.owed_uftns.is_zero()
+            && let Some(settled) = self.stop.run_until_cancelled(task.settled()).await
+        {
+            status = settled;
+        }
         let mut report = self.collect(task, &mut followed, &status).await;
         let failure = status.failure.unwrap_or_else(|| {
             Failure::incomplete(format!("task {} was cancelled", followed.id.short()))

@@ -46,6 +46,8 @@ struct Host {
     quoted: Candidate,
     /// When each slot becomes free.
     free_at_ms: Vec<u64>,
+    /// The energy of the task's parts on this host.
+    energy_mj: u64,
 }
 
 /// A part in progress. The fields are ordered for a heap of end times.
@@ -126,6 +128,7 @@ impl Market {
         let idle = |host: &Candidate| Host {
             quoted: *host,
             free_at_ms: vec![0; host.slots.max(1) as usize],
+            energy_mj: 0,
         };
         let mut hosts: Vec<_> = candidates.iter().map(idle).collect();
         let mut own = idle(&self.outlook.own);
@@ -177,10 +180,10 @@ impl Market {
                 scheduler.on_started(chosen.id);
                 let percent = if now_ms == 0 { 100 } else { BUSY_RATE_PERCENT };
                 let rate = Uftns(chosen.rate.0.saturating_mul(percent) / 100);
-                total = add(
-                    total,
-                    self.bill(&chosen, job_price(rate, part.fuel), part.fuel, 0),
-                );
+                let bill = self.bill(&chosen, job_price(rate, part.fuel), part.fuel, 0);
+                total.cost_uftns = total.cost_uftns.saturating_add(bill.cost_uftns);
+                let energy_mj = &mut hosts[host].energy_mj;
+                *energy_mj = energy_mj.saturating_add(estimated_energy_mj(part.fuel, 0));
                 self.busy_ms += run_ms as f64 / slots as f64;
                 placed += 1;
             }
@@ -191,6 +194,11 @@ impl Market {
                 run_ms,
             })) = running.pop()
             else {
+                // The ledger rounds the carbon once for each payment, not for each part.
+                total.carbon_ug = hosts
+                    .iter()
+                    .map(|host| carbon_ug(host.energy_mj, host.quoted.mg_per_kwh, 0))
+                    .fold(0, u64::saturating_add);
                 return total;
             };
             scheduler.on_ended(hosts[host].quoted.id);

@@ -18,9 +18,9 @@ use mesh30k_types::output::{Exit, INDEX_BYTES_MAX, OutputIndex};
 use crate::ledger::blocking;
 use crate::problem::ApiError;
 
-/// Maximum time that an ended call is reported as working while its refund is pending. Waiting
-/// makes the bill final, and the limit ensures that a halted ledger does not withhold an answer
-/// that is already paid for.
+/// Maximum time that an ended call is reported as working while its payment is pending. Waiting
+/// makes the bill final, and frees the rest of the token's advance charge for its next call. The
+/// limit ensures that a halted ledger does not withhold the answer.
 const SETTLE_WAIT_MS: u64 = 20_000;
 /// Maximum length of the agent's error message in a failure reason.
 const STDERR_CHARS_MAX: usize = 1_000;

@@ -200,7 +200,6 @@ fn account_summary(
             .as_ref()
             .map(|record| record.balance)
             .unwrap_or_default(),
-        locked_earnings_uftns: query::locked_earnings(state, &account)?,
         staked_uftns: record
             .as_ref()
             .map(|record| record.stake)

@@ -103,7 +103,7 @@ fn block_pay(
             work.push((
                 agent,
                 PaidWork {
-                    parts: 1,
+                    parts: release.receipt.report.runs.into(),
                     income_uftns: price.base.0,
                     energy_mj,
                     carbon_ug,

@@ -40,8 +40,8 @@ use super::state::ApiState;
 /// name, two arguments and a mount needs about 400 bytes. The body is read only after the token is
 /// checked.
 const SPEC_BYTES_MAX: usize = 160 << 20;
-/// Maximum time that a cancellation waits for the refund. It is shorter than the client's default
-/// timeout.
+/// Maximum time that a cancellation waits for the last payments. It is shorter than the client's
+/// default timeout.
 const CANCEL_WAIT: Duration = Duration::from_secs(20);
 /// Maximum time that a request waits for the validators to check false receipts.
 const PROVE_WAIT: Duration = Duration::from_secs(300);
@@ -169,7 +169,7 @@ async fn timeline(
     Ok(Json(history(&state, caller)?.timeline(&id)?))
 }
 
-/// If the refund takes longer than [`CANCEL_WAIT`], it continues in the background, and
+/// If the payments take longer than [`CANCEL_WAIT`], they continue in the background, and
 /// `is_settled` is false.
 async fn cancel(
     State(state): State<ApiState>,

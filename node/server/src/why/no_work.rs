@@ -110,7 +110,7 @@ pub(super) async fn answer(
         None => None,
     };
     let offer = Some(member.tasks.resources().offer);
-    let done = member.tasks.hosted().len();
+    let done = usize::try_from(member.tasks.hosted().runs).unwrap_or(usize::MAX);
     let lacks_relay = status.reachability == Reachability::Outbound;
     let facts = Facts {
         offer,

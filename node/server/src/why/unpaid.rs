@@ -3,11 +3,10 @@
 use axum::Json;
 use axum::extract::State;
 use mesh30k_api::diagnosis::{Diagnosis, FindingKind};
-use mesh30k_ledger::features::escrow::EscrowStatus;
 use mesh30k_ledger::query;
 use mesh30k_ledger::state::{StateError, StateRead};
-use mesh30k_ledger::types::{AccountId, EscrowId, Scope, TimeMs, Uftns};
-use mesh30k_tasks::HostedPart;
+use mesh30k_ledger::types::{AccountId, Scope, TimeMs};
+use mesh30k_tasks::HostedWork;
 
 use super::{DiagnosisBuilder, blocks_readiness, count};
 use crate::ledger::blocking;
@@ -15,25 +14,8 @@ use crate::problem::ApiError;
 use crate::state::ApiState;
 use crate::status::current_status;
 
-/// Maximum number of unpaid parts listed, newest first.
+/// Maximum number of debts listed, largest first.
 const LISTED_MAX: usize = 3;
-
-struct Facts {
-    now: TimeMs,
-    /// Number of task parts recently completed on this node for other nodes.
-    done: usize,
-    unpaid: Vec<UnpaidPart>,
-    jailed_until: Option<TimeMs>,
-    /// The earnings that the ledger holds.
-    locked: Uftns,
-}
-
-struct UnpaidPart {
-    escrow: EscrowId,
-    price: Uftns,
-    /// The escrow's deadline, or `None` if the escrow can no longer pay for the part.
-    open_until: Option<TimeMs>,
-}
 
 pub(super) async fn answer(State(state): State<ApiState>) -> Result<Json<Diagnosis>, ApiError> {
     let status = current_status(&state);
@@ -42,184 +24,87 @@ pub(super) async fn answer(State(state): State<ApiState>) -> Result<Json<Diagnos
     });
     if let (Ok(member), Some(account)) = (state.member(), state.account()) {
         let ledger = state.ledger().clone();
-        let mut done = member.tasks.hosted();
-        // Free parts are neither paid nor owed.
-        done.retain(|part| part.escrow.is_some());
-        let facts =
-            blocking(move || ledger.reader().read(|state| gather(state, &account, &done))).await?;
-        let facts = facts.map_err(|error| ApiError::internal(&error))?;
+        let jail =
+            blocking(move || ledger.reader().read(|state| jailed_until(state, &account))).await?;
+        let jailed_until = jail.map_err(|error| ApiError::internal(&error))?;
+        let hosted = member.tasks.hosted();
+
+        explain_debts(&mut why, &hosted);
         if status.kind.is_work_paid() {
-            explain(&mut why, &facts);
+            explain_public(&mut why, &hosted, jailed_until);
         } else {
-            explain_private(&mut why, &facts.unpaid);
+            why.note(
+                "Tasks are free in a private mesh, and only agents that have a price earn FTNS. The \
+                 member list shows how much work each member has done.",
+                Some("mesh30k mesh member list"),
+            );
         }
-        explain_locked(&mut why, facts.locked);
     }
     Ok(Json(why.build()))
 }
 
-fn gather(
-    state: &dyn StateRead,
-    account: &AccountId,
-    done: &[HostedPart],
-) -> Result<Facts, StateError> {
+fn jailed_until(state: &dyn StateRead, account: &AccountId) -> Result<Option<TimeMs>, StateError> {
     let now = query::tip(state)?.time;
-    let globals = query::globals(state)?;
-    let mut unpaid = Vec::new();
-    for hosted in done.iter().filter(|hosted| !hosted.is_paid) {
-        let Some(escrow) = hosted.escrow else {
-            continue;
-        };
-        let open_until = query::escrow(state, &escrow)?
-            .filter(|record| {
-                record.status == EscrowStatus::Open && !record.is_released(hosted.part)
-            })
-            .map(|record| globals.time_of(record.deadline, now));
-        unpaid.push(UnpaidPart {
-            escrow,
-            price: hosted.price,
-            open_until,
-        });
-    }
-    let jailed_until = query::jail(state, account)?.map(|jail| jail.until);
-    let locked = query::locked_earnings(state, account)?;
-    Ok(Facts {
-        now,
-        done: done.len(),
-        unpaid,
-        jailed_until,
-        locked,
-    })
+    let until = query::jail(state, account)?.map(|jail| jail.until);
+    Ok(until.filter(|until| *until > now))
 }
 
-fn explain_locked(why: &mut DiagnosisBuilder, locked: Uftns) {
-    if !locked.is_zero() {
+fn explain_debts(why: &mut DiagnosisBuilder, hosted: &HostedWork) {
+    let mut debts = hosted.debts.clone();
+    debts.sort_by_key(|(_, owed)| std::cmp::Reverse(*owed));
+    for (account, owed) in debts.into_iter().take(LISTED_MAX) {
         let text = format!(
-            "The ledger holds {locked} of this node's earnings. Each payment reaches the balance \
-             an hour after this node has published the key of its output."
+            "Account {account} has not paid {owed} for what this node has delivered. A requester \
+             usually pays within a minute, but not for a result that it rejects or no longer needs."
         );
-        why.note(text, Some("mesh30k wallet balance node"));
+        why.cause(text, None);
     }
 }
 
-fn explain_private(why: &mut DiagnosisBuilder, unpaid: &[UnpaidPart]) {
-    for part in unpaid
-        .iter()
-        .filter(|part| !part.price.is_zero())
-        .take(LISTED_MAX)
-    {
-        owed(why, part);
-    }
-    why.note(
-        "Tasks are free in a private mesh, and only agents that have a price earn FTNS. The member \
-         list shows how much work each member has done.",
-        Some("mesh30k mesh member list"),
-    );
-}
-
-fn explain(
-    why: &mut DiagnosisBuilder,
-    Facts {
-        now,
-        done,
-        unpaid,
-        jailed_until,
-        locked,
-    }: &Facts,
-) {
-    if let Some(until) = jailed_until.filter(|until| until > now) {
+fn explain_public(why: &mut DiagnosisBuilder, hosted: &HostedWork, jailed_until: Option<TimeMs>) {
+    if let Some(until) = jailed_until {
         why.cause(
             format!("Requesters do not use this node until {until}, because of a proven offence."),
             Some("mesh30k wallet stake evidence"),
         );
     }
-    for part in unpaid.iter().take(LISTED_MAX) {
-        owed(why, part);
-    }
-    // A restart forgets the completed parts, but not their locked payments.
-    if *done == 0 && locked.is_zero() {
+
+    if hosted.priced_runs > 0 {
+        let runs = count(hosted.priced_runs, "part");
+        let text = format!("This node has completed {runs} with a price since it started.");
+        why.note(text, Some("mesh30k wallet history node"));
+    } else if hosted.debts.is_empty() {
         why.cause(
-            "This node has completed no task with a price recently. Native jobs and its own tasks \
-             are free, and uptime alone earns nothing.",
+            "This node has completed no task with a price since it started. Native jobs and its own \
+             tasks are free, and uptime alone earns nothing.",
             Some("mesh30k doctor no-work"),
         );
-    } else if *done > 0 {
-        let paid = done.saturating_sub(unpaid.len());
-        let done = count(*done as u64, "task");
-        let text = format!(
-            "Requesters have paid for {paid} of the last {done} completed on this node. A \
-             requester can decrypt a result only after paying for it."
-        );
-        why.note(text, Some("mesh30k status"));
     }
-}
-
-fn owed(
-    why: &mut DiagnosisBuilder,
-    UnpaidPart {
-        escrow,
-        price,
-        open_until,
-    }: &UnpaidPart,
-) {
-    let outlook = match open_until {
-        Some(until) => format!("The requester has not paid yet, and can pay until {until}."),
-        None => "It will not be paid. The task was cancelled or expired, or the requester did not \
-            accept this node's result."
-            .to_owned(),
-    };
-    let command = format!("mesh30k task escrow show {escrow}");
-    why.cause(
-        format!("This node completed a part of a task for {price}. {outlook}"),
-        Some(&command),
-    );
 }
 
 #[cfg(test)]
 mod tests {
+    use mesh30k_ledger::types::Uftns;
+
     use super::super::causes;
     use super::*;
 
     #[test]
-    fn distinguishes_pending_lost_and_no_work() {
-        let output = |done, unpaid| {
-            let now = TimeMs(5);
+    fn distinguishes_paid_work_debts_and_no_work() {
+        let output = |priced_runs, debts| {
+            let hosted = HostedWork {
+                runs: 5,
+                priced_runs,
+                debts,
+            };
             causes(|why| {
-                explain(
-                    why,
-                    &Facts {
-                        now,
-                        done,
-                        unpaid,
-                        jailed_until: Some(now),
-                        locked: Uftns::ZERO,
-                    },
-                )
+                explain_debts(why, &hosted);
+                explain_public(why, &hosted, None);
             })
         };
-        let part = |open_until| {
-            vec![UnpaidPart {
-                escrow: EscrowId::ZERO,
-                price: Uftns(7),
-                open_until,
-            }]
-        };
+        let debt = (AccountId([1; 20]), Uftns(7));
         assert_eq!(output(1, Vec::new()), "");
-        assert!(output(0, Vec::new()).contains("completed no task"));
         assert!(output(0, Vec::new()).contains("uptime alone earns nothing"));
-        assert!(output(1, part(None)).contains("for 0.000007 FTNS. It will not be paid"));
-        assert!(output(1, part(Some(TimeMs(9)))).contains("has not paid yet"));
-    }
-
-    #[test]
-    fn locked_earnings_show_that_there_was_work() {
-        let facts = Facts {
-            now: TimeMs(5),
-            done: 0,
-            unpaid: Vec::new(),
-            jailed_until: None,
-            locked: Uftns(7),
-        };
-        assert_eq!(causes(|why| explain(why, &facts)), "");
+        assert!(output(1, vec![debt]).contains("has not paid 0.000007 FTNS"));
     }
 }

@@ -8,19 +8,17 @@
 //!   [`schedule`] assigns parts to them. [`retries`] limits how often a part is tried, and
 //!   [`recent_failures`] steers tasks and model calls away from an agent that has just failed.
 //! - [`dispatch`] combines these into the next action of a running task, and [`driver`] carries it
-//!   out.
+//!   out: it orders runs, collects their results and pays for them.
 //! - [`run`]: the state machines of one run, on its requester and on its host.
 //! - [`group`]: tasks that run everywhere or start together, and the [`minimum`] of parts that they
 //!   need.
 //! - [`backlog`] holds the tasks that have not started, and decides which one starts next.
-//! - [`order`]: quotes, orders and prices. [`funds`] decides which escrows a task opens.
+//! - [`order`]: quotes, orders and prices.
 //! - [`queue`] packs a host's jobs and shares the host fairly. [`consent`] decides whose native
 //!   jobs it runs. [`reservations`] limits the places that requesters hold in the queue.
 //! - [`pool`]: the usage that a node reports to the other members.
-//! - [`free_work`] sums the parts that had no escrow into batches for the ledger.
-//! - [`payer`] opens, releases and cancels the escrows of tasks and model calls.
-//! - [`trust`] decides which parts a requester runs again, and [`credit`] limits a host's unpaid
-//!   work.
+//! - [`free_work`] sums the parts that were not paid into batches for the ledger.
+//! - [`trust`] decides which parts a requester runs again.
 //! - [`attached`] is the work queue of an attached agent. A program takes an offer under a lease,
 //!   renews the lease while it works, and ends it with a result. Each offer has exactly one
 //!   outcome.
@@ -53,13 +51,11 @@ pub mod caller;
 pub mod checks;
 pub mod consent;
 pub mod contexts;
-pub mod credit;
 pub mod deferral;
 pub mod dispatch;
 pub mod driver;
 pub mod filter;
 pub mod free_work;
-pub mod funds;
 pub mod group;
 pub mod inheritance;
 pub mod json;
@@ -68,7 +64,6 @@ pub mod minimum;
 pub mod models;
 pub mod names;
 pub mod order;
-pub mod payer;
 pub mod person;
 pub mod placement;
 pub mod pool;
@@ -83,6 +78,7 @@ pub mod retries;
 pub mod right;
 pub mod run;
 pub mod run_energy;
+mod safeguard;
 pub mod schedule;
 pub mod secrets;
 pub mod spec;

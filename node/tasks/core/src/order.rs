@@ -7,13 +7,12 @@ use mesh30k_ledger::codec::encode;
 use mesh30k_ledger::keys::{PublicKey, SecretKey, Signature, verify};
 use mesh30k_ledger::signing::{ChainContext, Domain, signing_hash};
 use mesh30k_ledger::types::Skill;
-use mesh30k_ledger::types::{AgentId, Capabilities, EscrowId, Hash, TimeMs, Uftns};
+use mesh30k_ledger::types::{AgentId, Capabilities, Hash, TimeMs, Uftns};
 use mesh30k_types::agent_name::AgentName;
 use mesh30k_types::blob::BlobRef;
 use mesh30k_types::checkpoint::{Checkpoint, CheckpointPolicy};
 use mesh30k_types::job::{Job, Mount};
 use mesh30k_types::native::NativeJob;
-use serde::{Deserialize, Serialize};
 
 use crate::attached::Usage;
 use crate::models::token_price;
@@ -75,25 +74,6 @@ impl Quote {
     };
 }
 
-/// One part of an escrow. It can be released once, so it pays for at most one execution.
-#[derive(
-    Clone,
-    Copy,
-    Debug,
-    PartialEq,
-    Eq,
-    PartialOrd,
-    Ord,
-    BorshSerialize,
-    BorshDeserialize,
-    Serialize,
-    Deserialize,
-)]
-pub struct Slot {
-    pub escrow: EscrowId,
-    pub index: u32,
-}
-
 /// Identifies one run among a requester's runs on a host. Orders with the same id refer to the same
 /// run.
 #[derive(
@@ -134,19 +114,6 @@ pub struct RunId {
 )]
 pub struct ReservationId(pub u64);
 
-/// A promise to pay for one run. A later order for the same run replaces the slot and the limit.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize)]
-pub struct Order {
-    pub run: RunId,
-    /// The agent that signs the receipt.
-    pub agent: AgentId,
-    /// The price of 10^9 fuel, of 1,000 tokens or of one call, depending on the work.
-    pub rate: Uftns,
-    /// The highest price that the requester pays. The host pauses a job that reaches it.
-    pub limit: Uftns,
-    pub slot: Slot,
-}
-
 /// A message with its own signature domain.
 pub trait Signable: BorshSerialize {
     /// Keeps a signature from being valid for another kind of message.
@@ -155,10 +122,6 @@ pub trait Signable: BorshSerialize {
 
 impl Signable for Quote {
     const DOMAIN: Domain = Domain::TaskQuote;
-}
-
-impl Signable for Order {
-    const DOMAIN: Domain = Domain::TaskOrder;
 }
 
 /// A message signed with a node's host key.

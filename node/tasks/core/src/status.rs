@@ -48,7 +48,7 @@ pub struct TaskStatus {
     /// The first non-zero exit code among the parts, or 0 if there is none or a group has met its
     /// minimum. Set only for a task whose state is `done`.
     pub exit_code: Option<u8>,
-    /// Why the task failed and what to do, or why the task or its refund is waiting, as text for
+    /// Why the task failed and what to do, or why the task or its payment is waiting, as text for
     /// people.
     pub reason: Option<String>,
     /// Why the task failed. Set only if the state is `failed` or `damaged`, or if a dependency has
@@ -167,8 +167,11 @@ pub struct PartTime {
 /// What a task has cost and emitted so far. The emissions include extra runs, but not cached parts.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct Bill {
-    /// The hosts' prices plus carbon charges, premiums and royalties.
+    /// The hosts' prices plus carbon charges, premiums and royalties. It includes `owed_uftns`.
     pub cost_uftns: Uftns,
+    /// The part of the cost that is not paid yet. Its charges are estimates, which are rounded for
+    /// each part.
+    pub owed_uftns: Uftns,
     /// The part of the cost that went to the program's sellers.
     pub royalty_uftns: Uftns,
     /// The premium that the cost does not include, because the payer's country is on the access
@@ -176,7 +179,7 @@ pub struct Bill {
     pub waived_premium_uftns: Uftns,
     /// Transaction fees. The node's account pays them.
     pub fees_uftns: Uftns,
-    /// The amount that is currently locked in escrows.
+    /// The amount that the payments in progress have locked in escrows.
     pub locked_uftns: Uftns,
     pub fuel: u64,
     /// Energy in millijoules, estimated from fuel or tokens by the ledger's formula, or reported
@@ -198,8 +201,8 @@ pub struct Bill {
     pub baseline_ug: u64,
     /// The least accurate source of a grid intensity among the parts. `None` until a part has run.
     pub intensity_source: Option<IntensitySource>,
-    /// The carbon credits that the payer earned, in micrograms of CO2e. Those of a locked payment
-    /// arrive when its lock ends.
+    /// The carbon credits that the payer earned, in micrograms of CO2e. They arrive with each
+    /// payment.
     pub credits_ug: u64,
     /// The energy of the runs that gave results, in millijoules, as their hosts reported it. It
     /// moves no money. It is uncertain by a factor of 1.5 to 10, depending on `energy_method`.
@@ -209,10 +212,10 @@ pub struct Bill {
     /// The least accurate method among those reports. Only `counters` is a measurement. `None`
     /// until a part has run.
     pub energy_method: Option<EnergyMethod>,
-    /// Number of parts that ran on other nodes and were paid.
+    /// Number of parts that ran on other nodes for a price.
     pub paid_parts: u32,
-    /// Number of remote parts that this node ran again, to check a result or to replace one that it
-    /// could not read.
+    /// Number of remote parts that this node ran again, to check a result or to replace one that was
+    /// paid but not delivered.
     pub verified_parts: u32,
     /// Number of results that another node computed and this node has not checked. It includes
     /// those from the cache.
@@ -253,9 +256,10 @@ pub struct PartRun {
     pub footprint: Option<Footprint>,
     /// The billed token counts. Set only for language models.
     pub usage: Option<Usage>,
-    /// The host's price plus carbon charge, premium and royalty.
+    /// The host's price plus the expected carbon charge, premium and royalty.
     pub cost_uftns: Uftns,
-    /// The transaction that paid for the part. `None` if the part was free.
+    /// The transaction that paid for the part, and perhaps for others. `None` if the part was free,
+    /// or is not paid yet.
     pub payment: Option<TxId>,
     /// True if the requester's node ran the part again and got the same output and fuel.
     pub is_verified: bool,
@@ -283,7 +287,6 @@ pub enum Stage {
     Paused,
     /// The freeze no longer does.
     Resumed,
-    Locked,
     Placed,
     /// The parts that start together have got their start time.
     Scheduled,
@@ -299,7 +302,6 @@ pub enum Stage {
     Done,
     Failed,
     Cancelled,
-    Refunded,
 }
 
 impl TaskState {
@@ -388,14 +390,6 @@ impl TaskStatus {
 }
 
 impl Bill {
-    /// Returns by how much the emissions and the credits so far exceed the baseline, in micrograms
-    /// of CO2e. The task earns no further credits until it has saved this much.
-    pub const fn deficit_ug(&self) -> u64 {
-        self.carbon_ug
-            .saturating_add(self.credits_ug)
-            .saturating_sub(self.baseline_ug)
-    }
-
     /// Adds the work and the footprint of a run that gave a result. `is_extra` means that its part
     /// had one before.
     pub(crate) fn add_run(&mut self, run: &PartRun, is_extra: bool) {

@@ -57,18 +57,19 @@ impl Executor {
         self.reservations().release(requester, id, monotonic());
     }
 
-    /// Keeps the reservation that a run names from expiring. Returns `None` if there is no such
-    /// reservation.
+    /// Keeps the reservation that a run names from expiring. The guard also removes one that
+    /// the run's order has overtaken.
     pub(crate) fn claim(
         &self,
         requester: NodeId,
         id: Option<ReservationId>,
     ) -> Option<Claimed<'_>> {
-        self.reserved_ticket(requester, id)?;
+        let id = id?;
+        self.reservations().claim(requester, id);
         Some(Claimed {
             executor: self,
             requester,
-            id: id?,
+            id,
         })
     }
 

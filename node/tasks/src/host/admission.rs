@@ -2,9 +2,9 @@
 //! has its own limits.
 
 use mesh30k_api::resources::OfferState;
-use mesh30k_ledger::features::escrow::Escrow;
 use mesh30k_ledger::features::topology::NodeRecord;
-use mesh30k_ledger::types::{AccountId, AgentId, EscrowId, SpanMs, Uftns};
+use mesh30k_ledger::query;
+use mesh30k_ledger::types::{AccountId, AgentId, Hash, SpanMs, Uftns};
 use mesh30k_p2p::PeerId;
 use mesh30k_runtime::access;
 use mesh30k_runtime::clock::monotonic;
@@ -16,9 +16,8 @@ use mesh30k_tasks_core::placement::PlacementError;
 use mesh30k_tasks_core::run::{Admitted, Billing, Terms};
 use mesh30k_types::agent_name::AgentName;
 use mesh30k_types::failure::Failure;
-use tokio::time::timeout;
+use tokio::time::{Instant, timeout_at};
 
-use super::backing::Backing;
 use super::payment::PaymentTerms;
 use super::{Host, LEDGER_WAIT};
 use crate::executor::{Access, AgentAccess, Origin};
@@ -78,7 +77,7 @@ impl AcceptedOrder {
 }
 
 impl Host {
-    /// Checks another node's order. If the run exists, only the new funds matter.
+    /// Checks another node's order. If the run exists, only its new price limit matters.
     pub(super) async fn admit(
         &self,
         peer: PeerId,
@@ -101,7 +100,7 @@ impl Host {
                 .check((from.id, id), order.chain.is_nested())?;
             self.check_enabled()?;
         }
-        let agent = self.check_order(from, id, order, is_new)?;
+        self.check_order(from, id, order, is_new)?;
         let origin = |payer, purpose, reservation| {
             let foreign = Origin::foreign(self.executor.priority(&payer, purpose)?);
             Ok::<_, Failure>(Origin {
@@ -123,59 +122,42 @@ impl Host {
             });
         };
 
-        let promise = payment.order.message;
-        if !payment
-            .order
-            .is_signed_by(&from.host_key, &self.services.ledger.reader().context())
-        {
-            return Err(Failure::unavailable(
-                "the order is not signed with the requester's current key",
-            ));
-        }
-        if (promise.run, promise.agent) != (id, agent) {
-            return Err(Failure::declined(
-                "the order promises to pay for another run",
-            ));
-        }
-        let backing = self.backing(&promise.slot.escrow).await?;
-        backing.covers(&promise, &order.work, from.account)?;
-        let Escrow {
-            task,
-            opener: payer,
-            purpose,
-            ..
-        } = backing.escrow;
+        let payer = payment
+            .mandate
+            .as_ref()
+            .map_or(from.account, |it| it.terms.payer);
         // An existing run keeps the rate of its first order.
         let rate = if is_new {
+            let rate = self.check_paid(from.account, order, payment)?;
+            self.check_funds(from.account, id.task, payment).await?;
             self.check_right(from, order, payer)?;
-            self.check_paid(from.account, order, payment)?
+            rate
         } else {
-            promise.rate
+            payment.rate
         };
         let is_job = matches!(order.work, Work::Job(_));
         let payment = PaymentTerms {
-            order: promise,
-            task,
+            limit: payment.limit,
             rate,
             account: from.account,
             is_job,
         };
         Ok(Admission {
-            origin: origin(payer, purpose, None)?,
+            origin: origin(payer, order.purpose, None)?,
             payer,
             payment: Some(payment),
             is_own: false,
         })
     }
 
-    /// Checks what must hold for paid and free orders alike. Returns the order's agent.
+    /// Checks what must hold for paid and free orders alike.
     fn check_order(
         &self,
         from: &NodeRecord,
         id: RunId,
         order: &RunOrder,
         is_new: bool,
-    ) -> Result<AgentId, Failure> {
+    ) -> Result<(), Failure> {
         let services = &self.services;
         let work = &order.work;
         let agent = order
@@ -221,7 +203,7 @@ impl Host {
             Err(obstacle) if order.chain.at_most_once => return Err(before_start(obstacle.into())),
             checked => checked?,
         }
-        Ok(agent)
+        Ok(())
     }
 
     fn check_right(
@@ -242,7 +224,7 @@ impl Host {
     async fn check_free(&self, from: &NodeRecord, order: &RunOrder) -> Result<(), Failure> {
         if !matches!(order.work, Work::Native(_)) && self.services.kind().is_work_paid() {
             return Err(Failure::declined(
-                "this work is not free, but the order names no escrow",
+                "this work is not free, but the order offers no payment",
             ));
         }
         match &order.work {
@@ -291,7 +273,7 @@ impl Host {
         self.check_accepting()?;
         let rate = self.agree_on_rate(order, payment)?;
         let least = order.work.price(rate, 0, None);
-        let limit = payment.order.message.limit;
+        let limit = payment.limit;
         if limit < least {
             return Err(Failure::declined(format!(
                 "the price is at least {least}, but the limit is {limit}"
@@ -300,7 +282,11 @@ impl Host {
         // Where work is free, unpaid work has no limit, so that cancelling a task never locks a
         // member out.
         let takes_cores = matches!(order.work, Work::Job(_)) || order.is_held;
-        let wait_ms = self.table.lock().credit.wait_ms(&requester, monotonic());
+        let wait_ms = self
+            .table
+            .lock()
+            .unpaid_time
+            .wait_ms(&requester, monotonic());
         if wait_ms > 0 && takes_cores && self.services.kind().is_work_paid() {
             return Err(Failure::declined(format!(
                 "account {requester} has left too much work on this host unpaid; try again in {}",
@@ -313,7 +299,7 @@ impl Host {
     /// Checks that this host does the work at the order's rate. Returns the rate that it charges.
     fn agree_on_rate(&self, order: &RunOrder, payment: &OrderPayment) -> Result<Uftns, Failure> {
         let services = &self.services;
-        let offered = payment.order.message.rate;
+        let offered = payment.rate;
         match &order.work {
             Work::Job(job) => {
                 self.executor.check_limits(job)?;
@@ -330,7 +316,7 @@ impl Host {
             }
             Work::Call(call) => self.agree_on_call(call, offered),
             Work::Native(_) => Err(Failure::declined(
-                "native jobs are free, but the order names an escrow",
+                "native jobs are free, but the order offers a payment",
             )),
         }
     }
@@ -357,22 +343,50 @@ impl Host {
         Ok(row.price_uftns)
     }
 
-    /// Reads an escrow. If it is missing, waits briefly, because this node may be a block behind
-    /// the requester.
-    async fn backing(&self, id: &EscrowId) -> Result<Backing, Failure> {
-        let ledger = &self.services.ledger;
+    /// Checks that the payer could pay an order's limit now. If not, waits briefly, because this node
+    /// may be a block behind the requester.
+    async fn check_funds(
+        &self,
+        requester: AccountId,
+        task: Hash,
+        payment: &OrderPayment,
+    ) -> Result<(), Failure> {
         let mut finals = self.services.ledger.reader().finals();
-        let found = timeout(LEDGER_WAIT, async {
-            loop {
-                let backing = ledger.reader().read(|state| Backing::read(state, id))?;
-                if backing.is_some() || finals.changed().await.is_err() {
-                    return Ok::<_, Failure>(backing);
-                }
+        let deadline = Instant::now() + LEDGER_WAIT;
+        loop {
+            let checked = self.check_funds_now(requester, task, payment);
+            if checked.is_ok()
+                || !matches!(timeout_at(deadline, finals.changed()).await, Ok(Ok(())))
+            {
+                return checked;
             }
-        });
-        let missing =
-            || Failure::unavailable(format!("escrow {id} is not final on the host's ledger"));
-        found.await.unwrap_or(Ok(None))?.ok_or_else(missing)
+        }
+    }
+
+    fn check_funds_now(
+        &self,
+        requester: AccountId,
+        task: Hash,
+        payment: &OrderPayment,
+    ) -> Result<(), Failure> {
+        let ledger = self.services.ledger.reader();
+        let limit = payment.limit;
+        let mut payer = requester;
+        if let Some(mandate) = &payment.mandate {
+            ledger
+                .read(|state| query::check_mandate(state, mandate, &requester, &task, limit))?
+                .map_err(|rejection| Failure::declined(rejection.to_string()))?;
+            payer = mandate.terms.payer;
+        }
+
+        let account = ledger.read(|state| query::account(state, &payer))?;
+        let balance = account.unwrap_or_default().balance;
+        if balance < limit {
+            return Err(Failure::unavailable(format!(
+                "the order's limit is {limit}, but account {payer} has {balance} on the host's ledger"
+            )));
+        }
+        Ok(())
     }
 
     /// Checks that an agent takes tasks from `caller`.

@@ -1,12 +1,10 @@
-//! Turns a finished run into its report, and that into a delivery: signed if it must be, and
-//! encrypted if it is paid.
+//! Turns a finished run into its report, and that into a delivery.
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use mesh30k_api::harness::Fault;
-use mesh30k_blobs::Lease;
-use mesh30k_ledger::features::escrow::{Seal, TaskReceipt, TaskReport};
+use mesh30k_ledger::features::escrow::{TaskReceipt, TaskReport};
 use mesh30k_ledger::types::{AgentId, NodeId, Uftns};
 use mesh30k_tasks_core::attached::Usage;
 use mesh30k_tasks_core::order::Work;
@@ -15,12 +13,10 @@ use mesh30k_types::failure::Failure;
 use mesh30k_types::output::{Exit, archive};
 
 use super::agent_keys::AgentKeys;
-use super::payment::PaymentTerms;
 use super::results::RunResult;
 use super::run::Run;
 use crate::executor::{Archive, Finished};
-use crate::seal::{apply_keystream, apply_to_blob, output_key};
-use crate::services::{Services, blocking};
+use crate::services::Services;
 use crate::wire::{DeliveredOutput, Delivery, RunOrder};
 
 /// A requester may fetch an output for as long as this host keeps it.
@@ -80,11 +76,16 @@ impl DeliveryBuilder {
             .map_or(Uftns::ZERO, |payment| payment.terms().rate);
         let report = TaskReport {
             task: run.key.id.task,
-            part: run.key.id.part,
+            // A paid receipt is for the only part of an escrow.
+            part: if run.payment.is_some() {
+                0
+            } else {
+                run.key.id.part
+            },
             module: order.work.module(),
             input: run.key.id.work,
             output: reported.hash,
-            seal: None,
+            runs: 1,
             exit_code: exit.code().into(),
             fuel,
             tokens: usage.map_or(0, Usage::tokens),
@@ -109,66 +110,29 @@ impl DeliveryBuilder {
     }
 
     /// Returns what the requester of a finished run gets.
-    pub(super) fn delivery(&self, run: &Run) -> Result<Delivery, Failure> {
-        let unfinished = || Failure::internal("the run has no result");
-        if let Some(payment) = &run.payment {
-            return payment.delivery().ok_or_else(unfinished);
-        }
-        let result = run.result.get().ok_or_else(unfinished)?;
-        let receipt = result
-            .is_refutable
-            .then(|| self.sign(result.report))
-            .transpose()?;
-        Ok(delivery(
-            result,
-            receipt,
-            self.offer(run.key.requester, &result.output),
-        ))
-    }
+    pub(super) fn delivery(&self, run: &Run, is_withheld: bool) -> Result<Delivery, Failure> {
+        let result = run.result.get();
+        let result = result.ok_or_else(|| Failure::internal("the run has no result"))?;
+        let is_signed = result.is_refutable || run.payment.is_some();
+        let receipt = is_signed.then(|| self.sign(result.report)).transpose()?;
+        let is_withheld = is_withheld
+            || run.payment.is_some()
+                && self
+                    .services
+                    .arrival
+                    .harness()
+                    .has_any(Fault::WithholdOutput);
 
-    /// Returns the delivery of a paid result under `terms`, and the lease of the encrypted output
-    /// if that is a blob.
-    pub(super) async fn seal(
-        &self,
-        requester: NodeId,
-        result: &RunResult,
-        terms: &PaymentTerms,
-    ) -> Result<(Delivery, Option<Lease>), Failure> {
-        let services = &self.services;
-        let report = TaskReport {
-            task: terms.task,
-            part: terms.order.slot.index,
-            ..result.report
-        };
-        let key = output_key(
-            &services.identity.transport_key(),
-            &report.payment_id(&services.ledger.reader().context()),
-        );
-        let sealed = match &result.output {
-            Archive::Small(plain) => {
-                let mut sealed = Vec::new();
-                apply_keystream(&key, plain.as_slice(), &mut sealed)?;
-                Archive::Small(sealed)
-            }
-            Archive::Large(plain) => {
-                let blobs = services.blobs.clone();
-                let me = services.me();
-                let plain = plain.clone();
-                Archive::Large(blocking(move || apply_to_blob(&key, &blobs, me, &plain)).await?)
-            }
-        };
-        let output = self.offer(requester, &sealed);
-        let seal = Some(Seal {
-            ciphertext: output.hash(),
-            lock: Seal::lock_of(&key),
-        });
-        let receipt = self.sign(TaskReport { seal, ..report })?;
-        let lease = if let Archive::Large(lease) = sealed {
-            Some(lease)
-        } else {
-            None
-        };
-        Ok((delivery(result, Some(receipt), output), lease))
+        Ok(Delivery {
+            report: result.report,
+            signatures: receipt.map(|receipt| (receipt.host_signature, receipt.agent_signature)),
+            usage: result.usage,
+            output: (!is_withheld).then(|| self.offer(run.key.requester, &result.output)),
+            output_bytes: result.output.size(),
+            fetch_us: result.fetch_us,
+            compile_us: result.compile_us,
+            cpu_us: result.cpu_us,
+        })
     }
 
     /// Signs a report with the keys that are on the ledger now. The ledger would not pay for a
@@ -204,17 +168,5 @@ impl DeliveryBuilder {
                 )
             }
         }
-    }
-}
-
-fn delivery(result: &RunResult, receipt: Option<TaskReceipt>, output: DeliveredOutput) -> Delivery {
-    Delivery {
-        report: receipt.map_or(result.report, |receipt| receipt.report),
-        signatures: receipt.map(|receipt| (receipt.host_signature, receipt.agent_signature)),
-        usage: result.usage,
-        output,
-        fetch_us: result.fetch_us,
-        compile_us: result.compile_us,
-        cpu_us: result.cpu_us,
     }
 }

@@ -6,12 +6,12 @@
 //!
 //! - [`admission`] checks an order, before the table sees it.
 //! - [`run`] executes one order, with the optional steps [`hold`] and [`payment`].
-//! - [`results`] stores a result, and [`delivery`] signs and encrypts it. [`checkpoint`] keeps a
-//!   job's progress.
+//! - [`results`] stores a result, and [`delivery`] signs it. [`checkpoint`] keeps a job's progress.
+//! - [`billing`] sums receipts, and credits payments.
 
 mod admission;
 mod agent_keys;
-mod backing;
+mod billing;
 mod checkpoint;
 mod delivery;
 mod hold;
@@ -19,33 +19,30 @@ mod offer;
 mod payment;
 mod reservations;
 mod results;
-mod reveal;
 mod run;
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::join_all;
 use mesh30k_ledger::features::escrow::{TaskReceipt, TaskReport};
 use mesh30k_ledger::features::topology::NodeRecord;
-use mesh30k_ledger::operation::{EscrowRelease, Operation};
-use mesh30k_ledger::outcome::Outcome as TxOutcome;
-use mesh30k_ledger::types::{AccountId, EscrowId, NodeId, TxId, Uftns};
+use mesh30k_ledger::types::{AccountId, NodeId, Uftns};
 use mesh30k_p2p::PeerId;
+use mesh30k_payments::{Credit, CreditLimits, UnpaidTime};
 use mesh30k_runtime::budget::KeyedBudget;
 use mesh30k_runtime::clock::monotonic;
 use mesh30k_runtime::shared_tick;
-use mesh30k_tasks_core::credit::Credit;
 use mesh30k_tasks_core::right::Refusal;
 use mesh30k_tasks_core::run::{
-    Admitted, Applied, COMMANDS_MAX, Changes, Commands, HostAction, HostRuns, Limits, RunAtRisk,
-    RunEvent, RunRef, StartTimes, Superseded, Watch,
+    Admitted, Applied, COMMANDS_MAX, Changes, Commands, HostAction, HostRuns, Limits, Report,
+    RunAtRisk, RunEvent, RunRef, StartTimes, Status, Superseded, Watch,
 };
 use mesh30k_types::failure::Failure;
 use parking_lot::Mutex;
 use tokio::sync::watch;
-use tokio::time::{sleep, timeout};
+use tokio::time::{Instant, timeout, timeout_at};
 
 use self::admission::{AcceptedOrder, Admission};
 use self::delivery::DeliveryBuilder;
@@ -54,14 +51,12 @@ use crate::executor::{Executor, Origin};
 use crate::services::{Services, now};
 use crate::wire::{Delivery, RunOrder};
 
-/// Time to wait for an escrow or a payment to become final on this node, which may be distant
+/// Time to wait for funds or a payment to become final on this node, which may be distant
 /// and have a slow disk. It is below the service time of the requests that wait.
 const LEDGER_WAIT: Duration = Duration::from_secs(6);
 /// A watch is held for at most this long, whatever its requester asks.
 const HOLD_MAX: Duration = Duration::from_secs(10);
 const SWEEP_EVERY: Duration = Duration::from_secs(2);
-/// Number of recent deliveries that `mesh30k doctor` can report.
-const HOSTED_MAX: usize = 1_024;
 
 /// Serves orders.
 pub struct Host {
@@ -70,20 +65,17 @@ pub struct Host {
     builder: DeliveryBuilder,
     table: Mutex<Table>,
     offer_turns: KeyedBudget<NodeId>,
-    /// Held while a batch of keys is published.
-    reveal_turn: tokio::sync::Mutex<()>,
 }
 
-/// A part that this host has delivered.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct HostedPart {
-    /// `None` if the part was free.
-    pub escrow: Option<EscrowId>,
-    /// The index of the part in its receipt.
-    pub part: u32,
-    pub price: Uftns,
-    /// True once the requester has shown the payment to this host.
-    pub is_paid: bool,
+/// What a host has done for other nodes since it started.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct HostedWork {
+    /// Number of runs that have finished.
+    pub runs: u64,
+    /// How many of those have a price.
+    pub priced_runs: u64,
+    /// The accounts that have not paid for all their results and tokens, with the amounts.
+    pub debts: Vec<(AccountId, Uftns)>,
 }
 
 /// The state machine, and what changes together with it.
@@ -93,21 +85,28 @@ struct Table {
     runs: BTreeMap<u64, Arc<Run>>,
     /// Wakes the watch of each requester.
     watchers: BTreeMap<NodeId, watch::Sender<()>>,
-    credit: Credit,
-    /// Newest first.
-    hosted: VecDeque<HostedPart>,
+    unpaid_time: UnpaidTime,
+    finished_runs: u64,
+    priced_runs: u64,
 }
 
 impl Host {
     /// Creates the host, with the results that it has stored before a restart.
     pub(crate) fn open(services: Arc<Services>, executor: Arc<Executor>) -> Arc<Self> {
+        let limits = if services.kind().is_work_paid() {
+            CreditLimits::PUBLIC
+        } else {
+            CreditLimits::NONE
+        };
+        let credit = Credit::new(limits, services.ledger.reader().tip().height);
         let table = Table {
             // Starting from the time keeps serial numbers and epochs unique across restarts.
-            machine: HostRuns::new(now().0 << 20),
+            machine: HostRuns::new(now().0 << 20, credit),
             runs: BTreeMap::new(),
             watchers: BTreeMap::new(),
-            credit: Credit::default(),
-            hosted: VecDeque::new(),
+            unpaid_time: UnpaidTime::default(),
+            finished_runs: 0,
+            priced_runs: 0,
         };
         let host = Arc::new(Self {
             builder: DeliveryBuilder::new(Arc::clone(&services)),
@@ -115,7 +114,6 @@ impl Host {
             executor,
             table: Mutex::new(table),
             offer_turns: offer::turns(),
-            reveal_turn: tokio::sync::Mutex::default(),
         });
         host.restore_results();
         host
@@ -186,13 +184,23 @@ impl Host {
             .entry(from)
             .or_default()
             .subscribe();
+        let round_trip_ms = self.round_trip_ms(from);
         let has_changes = async {
+            let mut first_change = None;
             loop {
-                let delay_ms = self.table.lock().machine.batch_delay_ms(from, &watch);
-                match delay_ms {
-                    Some(0) => return,
-                    Some(delay_ms) => return sleep(Duration::from_millis(delay_ms)).await,
-                    None => drop(wakes.changed().await),
+                let delay_ms =
+                    self.table
+                        .lock()
+                        .machine
+                        .batch_delay_ms(from, &watch, round_trip_ms);
+                let Some(delay_ms) = delay_ms else {
+                    drop(wakes.changed().await);
+                    continue;
+                };
+                let due = *first_change.get_or_insert_with(Instant::now)
+                    + Duration::from_millis(delay_ms);
+                if due <= Instant::now() || timeout_at(due, wakes.changed()).await.is_err() {
+                    return;
                 }
             }
         };
@@ -219,10 +227,11 @@ impl Host {
             .collect();
         // Signing needs no lock.
         drop(table);
-        let reports = finished
-            .into_iter()
-            .map(|report| report.deliver(|run| self.builder.delivery(&run)))
-            .collect();
+        let deliver = |report: Report<Arc<Run>>| {
+            let is_withheld = matches!(report.status, Status::Withheld(_));
+            report.deliver(|run| self.builder.delivery(&run, is_withheld))
+        };
+        let reports = finished.into_iter().map(deliver).collect();
         Ok(Changes { cursor, reports })
     }
 
@@ -274,39 +283,6 @@ impl Host {
         }
     }
 
-    /// Waits briefly until `release` is final, and returns it if it is a payment from `payer` to
-    /// this host.
-    ///
-    /// # Errors
-    /// Fails if it is not final in time, or is not such a payment.
-    pub async fn payment(&self, payer: AccountId, release: TxId) -> Result<EscrowRelease, Failure> {
-        let ledger = &self.services.ledger;
-        ledger
-            .transactions()
-            .wait_final(&release, LEDGER_WAIT)
-            .await?;
-        let proof = ledger
-            .reader()
-            .receipt(&release)
-            .map_err(|error| Failure::failed(error.to_string()))?;
-        match proof.map(|proof| {
-            (
-                proof.transaction.tx.account,
-                proof.transaction.tx.op,
-                proof.outcome,
-            )
-        }) {
-            Some((sender, Operation::EscrowRelease(paid), TxOutcome::Executed { .. }))
-                if sender == payer && paid.receipt.report.host == self.services.me() =>
-            {
-                Ok(paid)
-            }
-            _ => Err(Failure::unavailable(format!(
-                "transaction {release} is not a final payment to this host"
-            ))),
-        }
-    }
-
     /// Signs a report as this host and as the agent that it names.
     ///
     /// # Errors
@@ -315,9 +291,20 @@ impl Host {
         self.builder.sign(report)
     }
 
-    /// Returns the most recent deliveries, newest first.
-    pub(crate) fn deliveries(&self) -> Vec<HostedPart> {
-        self.table.lock().hosted.iter().copied().collect()
+    pub(crate) fn hosted(&self) -> HostedWork {
+        let table = self.table.lock();
+        HostedWork {
+            runs: table.finished_runs,
+            priced_runs: table.priced_runs,
+            debts: table.machine.credit.debts().collect(),
+        }
+    }
+
+    /// Returns the measured round trip to a node, or 0 without a measurement.
+    fn round_trip_ms(&self, node: NodeId) -> u64 {
+        let peer = self.services.ledger.reader().roster().peer_of(node);
+        let rtt = peer.and_then(|peer| self.services.control.peer(&peer)?.rtt);
+        rtt.map_or(0, |rtt| u64::try_from(rtt.as_millis()).unwrap_or(u64::MAX))
     }
 
     fn on_commands(
@@ -385,21 +372,22 @@ impl Host {
             HostAction::Store { after_ms } => {
                 self.spawn_store(run()?, Duration::from_millis(after_ms))
             }
-            HostAction::Forget | HostAction::Settle => {
+            HostAction::Forget | HostAction::ForgetDelivered => {
                 let run = table.runs.remove(&key.serial)?;
                 run.forgotten.cancel();
-                run.payment
-                    .as_ref()?
-                    .account_for(&mut table.credit, matches!(action, HostAction::Settle));
+                run.payment.as_ref()?.account_for(
+                    &mut table.unpaid_time,
+                    matches!(action, HostAction::ForgetDelivered),
+                );
             }
         }
         None
     }
 
-    fn note_hosted(&self, part: HostedPart) {
-        let hosted = &mut self.table.lock().hosted;
-        hosted.truncate(HOSTED_MAX - 1);
-        hosted.push_front(part);
+    fn count_finished(&self, is_priced: bool) {
+        let mut table = self.table.lock();
+        table.finished_runs += 1;
+        table.priced_runs += u64::from(is_priced);
     }
 
     /// A draining host gets no orders, so only the connection shows that a requester could collect

@@ -1,5 +1,5 @@
-//! The optional step of payment: a paid run continues only while an escrow backs it, and its result
-//! is encrypted.
+//! The optional step of payment: a paid job pauses at its price limit, and the time of a run that
+//! is never delivered counts against its requester.
 
 use std::future::pending;
 use std::sync::Arc;
@@ -7,40 +7,33 @@ use std::time::Duration;
 
 use borsh::{BorshDeserialize, BorshSerialize};
 use mesh30k_api::resources::OfferState;
-use mesh30k_blobs::Lease;
-use mesh30k_ledger::types::{AccountId, Hash, NetworkKind, NodeId, SpanMs, TimeMs, Uftns};
+use mesh30k_ledger::types::{AccountId, NetworkKind, SpanMs, TimeMs, Uftns};
+use mesh30k_payments::UnpaidTime;
 use mesh30k_runtime::clock::monotonic;
 use mesh30k_sandbox::StartGate;
-use mesh30k_tasks_core::credit::Credit;
-use mesh30k_tasks_core::order::{Order, Slot, Work, fuel_for, job_price};
-use mesh30k_tasks_core::run::{Billing, Funds, RunEvent};
+use mesh30k_tasks_core::order::{fuel_for, job_price};
+use mesh30k_tasks_core::run::{Billing, RunEvent};
 use mesh30k_types::failure::{Failure, FailureCode};
 use parking_lot::Mutex;
 use tokio::sync::watch;
 use tokio::time::sleep;
 
-use super::backing::Backing;
-use super::results::RunResult;
+use super::Host;
 use super::run::Run;
-use super::{Host, HostedPart};
-use crate::wire::Delivery;
 
-/// Interval at which a run is checked for a closed escrow or a silent requester.
+/// Interval at which a run is checked for a silent requester.
 const CHECK_EVERY_MS: u64 = 250;
 /// A job is stopped if its requester is silent for this long. A call to an attached agent may have
-/// effects, so it continues until its escrow closes.
+/// effects, so it continues.
 const SILENCE_MAX_MS: u64 = 60_000;
 /// Nobody pays for the wait of a ready run, so on a public network it is at most this long.
 const PUBLIC_HOLD_MAX: SpanMs = SpanMs(60_000);
-/// Maximum number of deliveries of one result. Each new order encrypts the output again.
-const DELIVERIES_MAX: u32 = 4;
 
 /// The latest order for a paid run, as the host accepted it.
 #[derive(Clone, Copy, Debug, BorshSerialize, BorshDeserialize)]
 pub(super) struct PaymentTerms {
-    pub(super) order: Order,
-    /// The task id in the order's escrow.
-    pub(super) task: Hash,
+    /// The highest price that the requester pays.
+    pub(super) limit: Uftns,
     /// The rate that the host charges. The first order fixes it.
     pub(super) rate: Uftns,
     /// The account of the requester's node.
@@ -52,8 +45,6 @@ pub(super) struct PaymentTerms {
 /// The payment of one run.
 pub(super) struct Payment {
     terms: watch::Sender<PaymentTerms>,
-    /// The delivery for the latest order, with the lease of its encrypted output if that is a blob.
-    sealed: Mutex<Option<(Delivery, Option<Lease>)>>,
     time: Mutex<SpentTime>,
 }
 
@@ -71,18 +62,15 @@ struct SpentTime {
 impl PaymentTerms {
     pub(super) fn billing(&self) -> Billing {
         Billing::Paid {
-            funds: self.funds(),
+            account: self.account,
+            limit: self.limit,
             is_job: self.is_job,
         }
     }
 
     /// Returns the fuel that the order's limit pays for.
     pub(super) fn fuel(&self) -> u64 {
-        fuel_for(self.rate, self.order.limit)
-    }
-
-    fn funds(&self) -> Funds {
-        Funds::from(&self.order)
+        fuel_for(self.rate, self.limit)
     }
 }
 
@@ -96,7 +84,6 @@ impl Payment {
         };
         Self {
             terms: watch::Sender::new(terms),
-            sealed: Mutex::default(),
             time: Mutex::new(time),
         }
     }
@@ -109,15 +96,7 @@ impl Payment {
         self.terms.send_replace(terms);
     }
 
-    /// Returns the encrypted result, once it was made.
-    pub(super) fn delivery(&self) -> Option<Delivery> {
-        self.sealed
-            .lock()
-            .as_ref()
-            .map(|(delivery, _)| delivery.clone())
-    }
-
-    /// Stops counting the time. A run that this host has turned away costs its requester no credit.
+    /// Stops counting the time. A run that this host has turned away costs its requester nothing.
     pub(super) fn on_ended(&self, failure: Option<&Failure>) {
         let is_turned_away = |code| {
             matches!(
@@ -133,8 +112,9 @@ impl Payment {
         });
     }
 
-    /// Enters the run's time into its requester's credit.
-    pub(super) fn account_for(&self, credit: &mut Credit, is_paid: bool) {
+    /// Counts the run's time for or against its requester. A delivered run counts as paid, because
+    /// the credit limit covers it.
+    pub(super) fn account_for(&self, unpaid_time: &mut UnpaidTime, is_paid: bool) {
         let PaymentTerms {
             account, is_job, ..
         } = self.terms();
@@ -154,10 +134,10 @@ impl Payment {
             occupied_ms.max(time.held_ms)
         };
         if unpaid_ms > 0 {
-            credit.on_unpaid(account, unpaid_ms, monotonic());
+            unpaid_time.on_unpaid(account, unpaid_ms, monotonic());
         }
         if is_paid {
-            credit.on_paid(&account, occupied_ms.saturating_sub(time.held_ms));
+            unpaid_time.on_paid(&account, occupied_ms.saturating_sub(time.held_ms));
         }
     }
 
@@ -189,12 +169,12 @@ impl Payment {
 
 impl Host {
     /// Returns once a paid run in progress will not be paid.
-    pub(super) async fn unpaid(&self, run: &Run, work: &Work) -> Failure {
+    pub(super) async fn unpaid(&self, run: &Run) -> Failure {
         let Some(payment) = &run.payment else {
             return pending().await;
         };
         let mut funded = monotonic();
-        let mut last_frozen = None;
+        let mut thawed = monotonic();
         loop {
             sleep(Duration::from_millis(CHECK_EVERY_MS)).await;
             if let Err(failure) =
@@ -208,26 +188,21 @@ impl Host {
             {
                 payment.time.lock().starved_ms += CHECK_EVERY_MS;
             }
-            let terms = payment.terms();
-            let covered = match self.current_backing(run.key.requester, &terms.order) {
-                Ok(backing) => backing.map(|it| it.covers(&terms.order, work, terms.account)),
-                Err(failure) => return failure,
-            };
-            // After a freeze, the requester may have to replace an expired escrow.
-            last_frozen = run.gate.is_frozen().then(monotonic).or(last_frozen);
-            if last_frozen.is_some_and(|at| monotonic().since_ms(at) < SILENCE_MAX_MS) {
-                funded = monotonic();
-                continue;
+            // A removed member can no longer pay.
+            if let Err(refusal) = self.services.check_member(run.key.requester) {
+                return refusal.into();
             }
-            // The requester of a paused job may close the escrow in order to open a larger one.
+
+            // A paused job holds its memory, so its requester must raise the limit in time.
+            let now = monotonic();
             if !run.meter.is_paused() {
-                if let Some(Err(refusal)) = covered {
-                    return refusal;
-                }
-                funded = monotonic();
+                funded = now;
             }
-            let waited_ms = self.silent_ms(run).max(monotonic().since_ms(funded));
-            if terms.is_job && waited_ms > SILENCE_MAX_MS {
+            if run.gate.is_frozen() {
+                thawed = now;
+            }
+            let waited_ms = self.silent_ms(run).max(now.since_ms(funded));
+            if payment.terms().is_job && waited_ms.min(now.since_ms(thawed)) > SILENCE_MAX_MS {
                 return Failure::unavailable(
                     "the host stopped the job while it waited for the requester",
                 );
@@ -235,7 +210,7 @@ impl Host {
         }
     }
 
-    /// Reports each time that a paid job has used up its funds.
+    /// Reports each time that a paid job has reached its price limit.
     pub(super) async fn report_pauses(self: &Arc<Self>, run: &Run) {
         let Some(payment) = &run.payment else { return };
         let mut orders = payment.terms.subscribe();
@@ -246,142 +221,30 @@ impl Host {
                 _ = orders.changed() => continue,
                 () = run.meter.paused() => {}
             }
-            let least = job_price(terms.rate, run.meter.used())
-                .max(Uftns(terms.order.limit.0.saturating_add(1)));
+            let least =
+                job_price(terms.rate, run.meter.used()).max(Uftns(terms.limit.0.saturating_add(1)));
             self.report(
                 run,
                 RunEvent::Unfunded {
-                    funds: terms.funds(),
+                    limit: terms.limit,
                     least,
                 },
             );
             drop(orders.changed().await);
         }
     }
-
-    /// Encrypts and signs a paid result for the latest order, and again for each new one, until the
-    /// run is forgotten.
-    pub(super) async fn seal_for_each_order(self: &Arc<Self>, run: &Run) {
-        if let Some((payment, result)) = run.payment.as_ref().zip(run.result.get())
-            && let Some(failure) = run
-                .forgotten
-                .run_until_cancelled(Box::pin(self.seal(run, payment, result)))
-                .await
-        {
-            self.report(run, RunEvent::Failed(failure));
-        }
-    }
-
-    /// Returns only if the result cannot be delivered.
-    async fn seal(self: &Arc<Self>, run: &Run, payment: &Payment, result: &RunResult) -> Failure {
-        let mut orders = payment.terms.subscribe();
-        let price = result.report.price;
-        let mut deliveries = 0;
-        loop {
-            let terms = *orders.borrow_and_update();
-            if price > terms.order.limit {
-                self.report(
-                    run,
-                    RunEvent::Unfunded {
-                        funds: terms.funds(),
-                        least: price,
-                    },
-                );
-            } else if deliveries == DELIVERIES_MAX {
-                return Failure::failed(format!(
-                    "the result was delivered {DELIVERIES_MAX} times without payment"
-                ));
-            } else {
-                match self.builder.seal(run.key.requester, result, &terms).await {
-                    Ok(sealed) => *payment.sealed.lock() = Some(sealed),
-                    Err(failure) => return failure,
-                }
-                deliveries += 1;
-                let Slot {
-                    escrow,
-                    index: part,
-                } = terms.order.slot;
-                self.note_hosted(HostedPart {
-                    escrow: Some(escrow),
-                    part,
-                    price,
-                    is_paid: false,
-                });
-                self.report(run, RunEvent::Sealed(terms.funds()));
-            }
-            drop(orders.changed().await);
-        }
-    }
-
-    /// Forgets the run of `work` that `from` has paid from `slot`.
-    pub(super) fn on_paid(self: &Arc<Self>, from: NodeId, slot: Slot, work: Hash) {
-        self.update(from, |machine| machine.on_paid(from, slot, work));
-        let hosted = &mut self.table.lock().hosted;
-        if let Some(part) = hosted
-            .iter_mut()
-            .find(|it| (it.escrow, it.part) == (Some(slot.escrow), slot.index))
-        {
-            part.is_paid = true;
-        }
-    }
-
-    /// Returns whether a requester may have an output whose payment it has not shown yet.
-    pub(super) fn has_unpaid_delivery(&self) -> bool {
-        let table = self.table.lock();
-        table
-            .runs
-            .values()
-            .filter_map(|run| run.payment.as_ref())
-            .any(|payment| payment.sealed.lock().is_some())
-    }
-
-    /// Reads the escrow of an order. Fails if the requester was removed, because it can no longer
-    /// pay.
-    fn current_backing(
-        &self,
-        requester: NodeId,
-        order: &Order,
-    ) -> Result<Option<Backing>, Failure> {
-        self.services.check_member(requester)?;
-        Ok(self
-            .services
-            .ledger
-            .reader()
-            .read(|state| Backing::read(state, &order.slot.escrow))?)
-    }
 }
 
 #[cfg(test)]
 mod tests {
-    use mesh30k_ledger::types::AgentId;
-    use mesh30k_tasks_core::order::RunId;
-
     use super::*;
 
     #[test]
     fn stranger_cannot_hold_a_slot_for_free() {
         let account = AccountId([1; 20]);
-        let run = RunId {
-            task: Hash::ZERO,
-            part: 0,
-            work: Hash::ZERO,
-            attempt: 0,
-        };
-        let slot = Slot {
-            escrow: Hash::ZERO,
-            index: 0,
-        };
-        let order = Order {
-            run,
-            agent: AgentId(1),
-            rate: Uftns(1),
-            limit: Uftns(1),
-            slot,
-        };
         for is_paid in [false, true] {
             let payment = Payment::new(PaymentTerms {
-                order,
-                task: Hash::ZERO,
+                limit: Uftns(1),
                 rate: Uftns(1),
                 account,
                 is_job: false,
@@ -394,9 +257,9 @@ mod tests {
             payment
                 .count_hold(&gate, 600_000, NetworkKind::Public)
                 .unwrap_err();
-            let mut credit = Credit::default();
-            payment.account_for(&mut credit, is_paid);
-            assert!(credit.wait_ms(&account, monotonic()) > 0);
+            let mut unpaid_time = UnpaidTime::default();
+            payment.account_for(&mut unpaid_time, is_paid);
+            assert!(unpaid_time.wait_ms(&account, monotonic()) > 0);
         }
     }
 }

@@ -34,7 +34,6 @@ const STORE_RETRY: Backoff = Backoff::from_millis(1_000, 60_000);
 /// date by then.
 #[derive(Clone, BorshSerialize, BorshDeserialize)]
 pub(super) struct RunResult<Output = Archive> {
-    /// A paid run's report gets its task and its part from the slot that pays.
     pub(super) report: TaskReport,
     /// True if the requester may want to prove the report false, so that it must be signed even if
     /// the run is free.
@@ -194,21 +193,19 @@ impl Host {
         let age_ms = now().since_ms(stored.stored_at);
         self.table.lock().runs.insert(key.serial, Arc::clone(&run));
         self.update(key.requester, |machine| {
-            machine.restore(key, terms, output_bytes, age_ms, monotonic())
+            machine.restore(
+                key,
+                terms,
+                (output_bytes, stored.result.report.price),
+                age_ms,
+                monotonic(),
+            )
         });
 
-        let host = Arc::clone(self);
-        let keep = async move {
-            host.seal_for_each_order(&run).await;
-            delete_when_forgotten(&host.services, &run).await;
-        };
-        spawn(
-            "task-result",
-            self.services
-                .shutdown
-                .clone()
-                .run_until_cancelled_owned(Box::pin(keep)),
-        );
+        let services = Arc::clone(&self.services);
+        spawn("task-result", async move {
+            delete_when_forgotten(&services, &run).await;
+        });
         Ok(())
     }
 }

@@ -20,11 +20,11 @@ use tokio::sync::watch;
 use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
 
+use super::Host;
 use super::admission::{AcceptedOrder, Admission};
 use super::hold::Hold;
 use super::payment::{Payment, PaymentTerms};
 use super::results::RunResult;
-use super::{Host, HostedPart};
 use crate::executor::{Finished, HeldCheckpoint, Inputs, Origin, RunCheckpoints, RunOptions};
 use crate::services::blocking;
 use crate::wire::RunOrder;
@@ -108,7 +108,7 @@ impl Host {
         let supervised = Arc::clone(&run);
         let supervise = Box::pin(async move {
             let outcome = Box::pin(host.supervise(&supervised, accepted)).await;
-            host.conclude(&supervised, outcome).await;
+            host.conclude(&supervised, outcome);
         });
         spawn(
             "task-run",
@@ -138,15 +138,14 @@ impl Host {
             biased;
             () = run.forgotten.cancelled() => Err(Failure::unavailable("the run was cancelled")),
             refusal = self.executor.kill_switch.enforce(order.agent, work, &run.gate) => Err(refusal),
-            refusal = Box::pin(self.unpaid(run, work)) => Err(refusal),
+            refusal = Box::pin(self.unpaid(run)) => Err(refusal),
             result = Box::pin(self.execute(run, &order, inline, admission)) => result,
             never = Box::pin(self.report_progress(run, work)) => match never {},
         }
     }
 
-    /// Reports how a run has ended. A paid result is then sealed for each order, until the run is
-    /// forgotten.
-    async fn conclude(self: &Arc<Self>, run: &Run, outcome: Result<RunResult, Failure>) {
+    /// Reports how a run has ended.
+    fn conclude(self: &Arc<Self>, run: &Run, outcome: Result<RunResult, Failure>) {
         // A short run ends before its start is reported.
         if let Some(start) = run.hold.as_ref().and_then(Hold::started) {
             self.report(run, RunEvent::Running);
@@ -159,22 +158,18 @@ impl Host {
             Ok(result) => run.result.get_or_init(|| result),
             Err(failure) => return self.report(run, RunEvent::Failed(failure)),
         };
-        if run.payment.is_none() && run.key.requester != self.me() {
-            let part = run.key.id.part;
-            self.note_hosted(HostedPart {
-                escrow: None,
-                part,
-                price: result.report.price,
-                is_paid: false,
-            });
+        let price = result.report.price;
+        if run.key.requester != self.me() {
+            self.count_finished(!price.is_zero());
         }
+        let output_bytes = result.output.size();
         self.report(
             run,
             RunEvent::Finished {
-                output_bytes: result.output.size(),
+                output_bytes,
+                price,
             },
         );
-        self.seal_for_each_order(run).await;
     }
 
     /// Fetches a run's inputs and runs it. The owner sees the job, and can interrupt it, during
@@ -319,14 +314,10 @@ impl Host {
                 }),
                 Work::Call(_),
             ) => {
-                // A free order has no escrow, so its task identifies the failure.
-                let escrow = run
-                    .payment
-                    .as_ref()
-                    .map_or(run.key.id.task, |payment| payment.terms().order.slot.escrow);
+                let task = run.key.id.task;
                 self.services
                     .arrival
-                    .suspect(Suspicion::new(agent, Observation::Failure { escrow }));
+                    .suspect(Suspicion::new(agent, Observation::Failure { task }));
             }
             _ => {}
         }

@@ -14,7 +14,7 @@ use mesh30k_tasks_core::status::TaskState;
 use tokio::time::timeout;
 
 use super::error::TaskError;
-use super::funding::Funding;
+use super::shared_task::SharedTask;
 use super::task::Task;
 use super::tasks::Tasks;
 use crate::services::blocking;
@@ -63,7 +63,7 @@ fn mark(mut tasks: Vec<Task>, event: &Event) -> Vec<Task> {
     tasks.retain(|task| task.0.task.record().ended().is_none());
     // A queued task may already wait on a host, behind one of the running tasks.
     tasks.sort_by_cached_key(|task| task.0.task.shown(TaskState::Running) == TaskState::Running);
-    for Task(Funding { task, .. }) in &tasks {
+    for Task(SharedTask { task, .. }) in &tasks {
         let is_new = match event {
             Event::Revoked { .. } => task.record().revocation().is_none(),
             _ => !task.record().is_cancelling(),
@@ -75,7 +75,7 @@ fn mark(mut tasks: Vec<Task>, event: &Event) -> Vec<Task> {
     tasks
 }
 
-async fn end(Task(Funding { context, task }): Task) -> Result<(), StoreError> {
+async fn end(Task(SharedTask { context, task }): Task) -> Result<(), StoreError> {
     context.backlog.on_cancelled(task.submission().sequence);
     _ = timeout(END_WAIT, task.wait_for(TaskRecord::ended)).await;
     task.sync().await

@@ -15,6 +15,7 @@ use mesh30k_types::failure::Failure;
 use parking_lot::{Mutex, MutexGuard};
 
 use super::backlog::BacklogHandle;
+use super::commitments::Commitments;
 use super::error::TaskError;
 use super::free_work::FreeWork;
 use super::links::Links;
@@ -41,8 +42,7 @@ pub struct Context {
     pub(super) tasks: Weak<RetainedTasks>,
     pub(super) recent_failures: Mutex<RecentFailures>,
     pub(super) links: Links,
-    /// Held while this node proves a wrong output.
-    pub(super) proof_turn: tokio::sync::Mutex<()>,
+    pub(super) commitments: Commitments,
     /// Limits the tasks that unpack the files of their dependencies at the same time.
     pub(super) unpacking: Arc<tokio::sync::Semaphore>,
     pub free_work: Arc<FreeWork>,

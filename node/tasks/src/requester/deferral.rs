@@ -15,7 +15,7 @@ use mesh30k_tasks_core::record::Event;
 use mesh30k_tasks_core::schedule::net_mg_per_kwh;
 use tokio::time::sleep;
 
-use super::funding::Funding;
+use super::shared_task::SharedTask;
 use super::survey::{Survey, Surveyor};
 use crate::services::{Services, now};
 
@@ -24,7 +24,7 @@ use crate::services::{Services, now};
 const CLOCK_CHECK: Duration = Duration::from_secs(1);
 
 /// Returns when the task should start, and records why. The task locks no money while it waits.
-pub(super) async fn wait_for_clean_power(Funding { context, task }: &Funding) {
+pub(super) async fn wait_for_clean_power(SharedTask { context, task }: &SharedTask) {
     let submission = &task.submission();
     let options = &task.submission().spec.options;
     let Some(within_ms) = options.within_ms.filter(|_| task.record().is_deferred()) else {

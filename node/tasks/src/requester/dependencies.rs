@@ -24,7 +24,7 @@ use parking_lot::Mutex;
 
 use super::backlog::Admission;
 use super::error::TaskError;
-use super::funding::Funding;
+use super::shared_task::SharedTask;
 use super::stored_task::StoredTask;
 use super::task::Task;
 use crate::services::blocking;
@@ -34,7 +34,7 @@ const WARNINGS_MAX: usize = 8;
 
 /// A task that others wait for. All of them share this value.
 pub(super) struct Dependency {
-    funding: Funding,
+    shared: SharedTask,
     /// Protects the outputs, even after a client has read them.
     protections: Mutex<Vec<Protection>>,
     /// Held while waiting, so that a change of the task wakes only one of its dependents.
@@ -67,15 +67,15 @@ pub(super) fn find(
 }
 
 /// Waits until a blocked task may start, or has ended. Either is in its record afterwards.
-pub(super) async fn wait(funding: &Funding, admission: &mut Admission) {
-    let task = &funding.task;
+pub(super) async fn wait(shared: &SharedTask, admission: &mut Admission) {
+    let task = &shared.task;
     let dependencies = std::mem::take(&mut *task.dependencies.lock());
     let unblocked = async {
         wait_for_success(task, &dependencies)
             .await
             .map_err(|failure| (TaskState::Cancelled, Some(failure)))?;
         task.set_reason(Some("unpacking the files of its dependencies".to_owned()));
-        let inherited = inherit(funding, dependencies.clone(), admission).await;
+        let inherited = inherit(shared, dependencies.clone(), admission).await;
         inherited.map_err(|failure| {
             (
                 TaskState::Failed,
@@ -129,11 +129,11 @@ async fn wait_for_success(
 
 /// Stores the files of all dependencies as one directory, which becomes an input of the task.
 async fn inherit(
-    funding: &Funding,
+    shared: &SharedTask,
     dependencies: Vec<Arc<Dependency>>,
     admission: &mut Admission,
 ) -> Result<Inherited, Failure> {
-    let Funding { context, task } = funding.clone();
+    let SharedTask { context, task } = shared.clone();
     if task.submission().agents.is_some() {
         return Ok(Inherited::default());
     }
@@ -190,20 +190,20 @@ async fn inherit(
 
 impl Dependency {
     /// Keeps a task and its outputs until the returned value is dropped. This function blocks.
-    pub(super) fn on(Task(funding): &Task) -> Arc<Self> {
-        let task = &funding.task;
-        let mut shared = task.awaited.lock();
-        if let Some(dependency) = shared.upgrade() {
+    pub(super) fn on(Task(shared): &Task) -> Arc<Self> {
+        let task = &shared.task;
+        let mut awaited = task.awaited.lock();
+        if let Some(dependency) = awaited.upgrade() {
             return dependency;
         }
         let dependency = Arc::new(Self {
-            funding: funding.clone(),
+            shared: shared.clone(),
             protections: Mutex::default(),
             watching: tokio::sync::Mutex::default(),
             unpacked: Mutex::default(),
         });
-        *shared = Arc::downgrade(&dependency);
-        drop(shared);
+        *awaited = Arc::downgrade(&dependency);
+        drop(awaited);
         let outputs: Vec<_> = task
             .record()
             .results()
@@ -216,7 +216,7 @@ impl Dependency {
     /// Keeps more blobs that the task passes on. With `directories`, this function blocks.
     pub(super) fn protect(&self, files: &[BlobRef], directories: &[BlobRef]) {
         let protection = self
-            .funding
+            .shared
             .context
             .services
             .blobs
@@ -226,7 +226,7 @@ impl Dependency {
 
     /// Fails if the task has ended without success.
     pub(super) fn check(&self) -> Result<(), Failure> {
-        let task = &self.funding.task;
+        let task = &self.shared.task;
         let outcome = match task.status().outcome() {
             TaskState::Queued | TaskState::Running | TaskState::Done => return Ok(()),
             TaskState::Cancelled => "was cancelled",
@@ -239,7 +239,7 @@ impl Dependency {
     }
 
     async fn succeeded(&self) -> Result<Hash, Failure> {
-        let task = &self.funding.task;
+        let task = &self.shared.task;
         let _turn = self.watching.lock().await;
         // A retry may reopen the task at any time.
         while task.status().outcome() != TaskState::Done {
@@ -255,7 +255,7 @@ impl Dependency {
         if let Some(unpacked) = &*cached {
             return Ok(Arc::clone(unpacked));
         }
-        let id = self.funding.task.id().short();
+        let id = self.shared.task.id().short();
         let unpacked = self
             .unpack()
             .map_err(|failure| failure.context(format_args!("task {id}")))?;
@@ -263,7 +263,7 @@ impl Dependency {
     }
 
     fn unpack(&self) -> Result<Unpacked, Failure> {
-        let Funding { context, task } = &self.funding;
+        let SharedTask { context, task } = &self.shared;
         let blobs = &context.services.blobs;
         let me = context.services.me();
         let evicted = || {

@@ -1,29 +1,30 @@
-//! The loop around a task's [`Driver`]. It feeds in surveys, ticks and outcomes, and settles the
-//! task afterwards.
+//! The loop around a task's [`Driver`]. It feeds in surveys, ticks and completions.
 
 mod effects;
+mod payments;
 mod progress;
 mod surveys;
 
 use std::time::Duration;
 
 use futures::{FutureExt as _, StreamExt as _};
+use mesh30k_ledger::types::Uftns;
 use mesh30k_runtime::clock::monotonic;
 use mesh30k_tasks_core::driver::Driver;
-use mesh30k_tasks_core::record::{Event, Submission};
+use mesh30k_tasks_core::record::Submission;
 use mesh30k_tasks_core::retention::is_recent_failure;
 use mesh30k_tasks_core::secrets::Secrets;
 use mesh30k_tasks_core::status::TaskState;
 use mesh30k_types::failure::Failure;
-use tokio::time::{MissedTickBehavior, interval};
+use tokio::time::{Interval, MissedTickBehavior, interval};
 
-use self::effects::{NodeEffects, Step};
+use self::effects::{Completion, NodeEffects, Step};
 use self::surveys::Surveys;
 use super::backlog::{Admission, HeldTurn};
 use super::deferral::wait_for_clean_power;
-use super::funding::Funding;
 use super::resume::take_cached_results;
 use super::retention::keep_inputs_for_retry;
+use super::shared_task::SharedTask;
 use super::stored_task::StoredTask;
 use super::submission::read_listings;
 use crate::services::{blocking, now};
@@ -34,118 +35,143 @@ const TICK: Duration = Duration::from_millis(100);
 const SUSPENSION_MIN: Duration = Duration::from_secs(10);
 
 struct DriverLoop<'a> {
-    funding: &'a Funding,
+    shared: &'a SharedTask,
     task: &'a StoredTask,
     driver: Driver<'a, NodeEffects<'a>>,
     surveys: Surveys,
     /// `None` if the backlog has not started the task.
-    turn: Option<&'a mut HeldTurn>,
+    turn: Option<HeldTurn>,
+    ticks: Interval,
 }
 
 /// Runs a task until it has ended and is settled.
-pub(super) async fn drive(funding: Funding, mut admission: Admission, mut turn: Option<HeldTurn>) {
-    if funding.task.record().state() == TaskState::Running {
-        let cached = funding.clone();
+pub(super) async fn drive(shared: SharedTask, mut admission: Admission, turn: Option<HeldTurn>) {
+    let mut secrets = Ok(Secrets::default());
+    if shared.task.record().state() == TaskState::Running {
+        let cached = shared.clone();
         blocking(move || take_cached_results(&cached)).await;
         tokio::select! {
             biased;
-            () = funding.task.cancelled() => {}
-            () = wait_for_clean_power(&funding) => {}
+            () = shared.task.cancelled() => {}
+            () = wait_for_clean_power(&shared) => {}
         }
-        let secrets = funding.task.secrets().await;
-        let submission = funding.task.submission();
-        let (state, failure) = DriverLoop::new(&funding, &submission, secrets, turn.as_mut())
-            .run()
-            .await;
-        funding.task.attempts.clear();
-        turn = turn.and_then(HeldTurn::keep_if_paid);
-        tracing::info!(%state, reason = failure.as_ref().map(tracing::field::display), "task ended");
-        funding.task.log(Event::Ended { state, failure });
+        secrets = shared.task.secrets().await;
     }
-    if is_recent_failure(&funding.task.record(), now()) {
-        let Funding { context, task } = funding.clone();
+
+    let submission = shared.task.submission();
+    let mut driver_loop = DriverLoop::new(&shared, &submission, secrets, turn);
+    driver_loop.run_parts().await;
+    keep_files(&shared).await;
+    admission.inputs.clear();
+
+    driver_loop.pay_up().await;
+    shared.settle().await;
+}
+
+/// Protects the files that a retry or a dependent task will need.
+async fn keep_files(shared: &SharedTask) {
+    if is_recent_failure(&shared.task.record(), now()) {
+        let SharedTask { context, task } = shared.clone();
         let keep = move || keep_inputs_for_retry(&context.services.blobs, [&*task]);
-        let submission = &funding.task.submission();
+        let submission = &shared.task.submission();
         read_listings(
-            &funding.context,
+            &shared.context,
             &submission.spec,
             submission.submitter,
             keep,
         )
         .await;
     }
-    if let Some((dependency, tree)) = funding
+    if let Some((dependency, tree)) = shared
         .task
         .as_dependency()
-        .zip(funding.task.inherited_tree())
+        .zip(shared.task.inherited_tree())
     {
         blocking(move || dependency.protect(&[], &[tree])).await;
     }
-    admission.inputs.clear();
-    funding.settle().await;
-    drop(turn);
 }
 
 impl<'a> DriverLoop<'a> {
     fn new(
-        funding: &'a Funding,
+        shared: &'a SharedTask,
         submission: &'a Submission,
         secrets: Result<Secrets, Failure>,
-        mut turn: Option<&'a mut HeldTurn>,
+        mut turn: Option<HeldTurn>,
     ) -> Self {
-        let task = &*funding.task;
-        let effects = NodeEffects::new(funding, turn.as_mut().and_then(|turn| turn.grant.take()));
-        let driver = Driver::new(
-            submission,
-            secrets,
-            funding.context.services.kind(),
-            effects,
-        );
+        let grant = turn.as_mut().and_then(|turn| turn.grant.take());
+        let effects = NodeEffects::new(shared, grant);
+        let mut ticks = interval(TICK);
+        ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
         Self {
-            funding,
-            task,
-            driver,
+            shared,
+            task: &shared.task,
+            driver: Driver::new(submission, secrets, shared.context.services.kind(), effects),
             surveys: Surveys::First,
             turn,
+            ticks,
         }
     }
 
-    /// Returns how the task has ended, once its results are on disk.
-    async fn run(mut self) -> (TaskState, Option<Failure>) {
+    /// Returns once the task has ended.
+    async fn run_parts(&mut self) {
         if self.driver.is_working() {
             self.begin();
         }
-        let mut ticks = interval(TICK);
-        ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
-        loop {
+        self.advance();
+        while !self.driver.has_ended() {
+            self.take_inputs().await;
             self.advance();
-            if let Some(ending) = self.driver.conclude() {
-                self.driver.effects.sync_last_results().await;
-                return ending;
+        }
+
+        self.task.set_live_runs(self.driver.live_runs());
+        self.turn = self.turn.take().and_then(HeldTurn::keep_if_paid);
+        let state = self.task.record().state();
+        tracing::info!(%state, "task ended");
+    }
+
+    /// Returns once each tab of an ended task is paid or was given up.
+    async fn pay_up(&mut self) {
+        while !self.driver.is_paid_up() {
+            self.take_inputs().await;
+            self.advance();
+            self.task.set_reason(self.driver.payment_delay());
+        }
+        self.commit(Uftns::ZERO);
+    }
+
+    /// Waits for an input, and gives the driver all that have arrived.
+    async fn take_inputs(&mut self) {
+        tokio::select! {
+            biased;
+            () = self.task.cancelled(), if self.driver.is_working() => {}
+            due = self.ticks.tick() => {
+                self.on_tick(due.elapsed());
+                // Otherwise, ticks that take longer than their interval would starve the steps.
+                self.ticks.reset();
             }
-            tokio::select! {
-                biased;
-                () = self.task.cancelled(), if self.driver.is_working() => {}
-                due = ticks.tick() => {
-                    self.on_tick(due.elapsed());
-                    // Otherwise, ticks that take longer than their interval would starve the steps.
-                    ticks.reset();
-                }
-                Some(step) = self.driver.effects.steps.next() => self.on_step(step),
-            }
-            // Results arrive in batches. Placing their successors together lets those share a sync
-            // and a request.
-            while let Some(Some(step)) = self.driver.effects.steps.next().now_or_never() {
-                self.on_step(step);
-            }
+            () = self.driver.effects.changed.added() => {}
+            Some(step) = self.driver.effects.steps.next() => self.on_step(step),
+        }
+
+        // Results arrive in batches. Placing their successors together lets those share a sync and
+        // a request.
+        for attempt in self.driver.effects.changed.take() {
+            self.driver.on_completion(Completion::Changed(attempt));
+        }
+        while let Some(Some(step)) = self.driver.effects.steps.next().now_or_never() {
+            self.on_step(step);
         }
     }
 
     fn advance(&mut self) {
-        self.driver.check_end();
-        if !self.driver.is_working() {
-            return;
+        if self.driver.is_working() {
+            self.place_parts();
         }
+        self.driver.advance();
+        self.commit(self.driver.commitment());
+    }
+
+    fn place_parts(&mut self) {
         if let Some(obstacle) = self.disk_obstacle() {
             self.driver.dispatcher.on_wake(monotonic());
             return self
@@ -153,8 +179,17 @@ impl<'a> DriverLoop<'a> {
                 .set_reason(Some(format!("waiting for space on this node: {obstacle}")));
         }
         self.driver.act();
-        let progress = self.driver.check_progress();
-        self.show(progress);
+        if self.driver.is_working() {
+            let progress = self.driver.check_progress();
+            self.show(progress);
+        }
+    }
+
+    /// Tells the node's other tasks how much of the payer's balance this one may need.
+    fn commit(&self, amount: Uftns) {
+        let submission = self.task.submission();
+        let commitments = &self.shared.context.commitments;
+        commitments.set(submission.payer, submission.spec.id, amount);
     }
 
     fn on_tick(&mut self, delay: Duration) {
@@ -162,7 +197,7 @@ impl<'a> DriverLoop<'a> {
             self.driver.dispatcher.on_wake(monotonic());
         }
         self.driver.on_tick();
-        self.driver.effects.sync_results();
+        self.task.set_live_runs(self.driver.live_runs());
         if self.driver.is_working() {
             self.report_start(false);
             self.survey_if_due();
@@ -172,15 +207,17 @@ impl<'a> DriverLoop<'a> {
     fn on_step(&mut self, step: Step) {
         match step {
             Step::Surveyed(survey) => self.on_survey(survey),
-            Step::Synced => self.driver.effects.on_synced(),
-            Step::Attempted((part, on), outcome) => {
-                if outcome.is_ok() && self.driver.is_working() && self.driver.is_open(part) {
+            Step::Completed(completion) => {
+                if let Completion::Fetched((part, _), Ok(_))
+                | Completion::Verified((part, _), Ok(_)) = &*completion
+                    && self.driver.is_working()
+                    && self.driver.is_open(*part)
+                {
                     self.report_start(true);
                 }
-                self.driver.on_attempt_ended((part, on), outcome);
-                self.driver.effects.forget((part, on));
+                self.driver.on_completion(*completion);
             }
-            Step::Paid(part, on, outcome) => self.driver.on_payment_ended(part, on, outcome),
+            Step::Cancelled => {}
         }
     }
 }

@@ -2,18 +2,16 @@
 //! hedged attempts.
 
 use mesh30k_ledger::features::carbon::{Footprint, estimated_energy_mj};
-use mesh30k_ledger::features::escrow::TaskReport;
 use mesh30k_ledger::types::NodeId;
 use mesh30k_runtime::clock::monotonic;
 use mesh30k_sandbox::energy::UNKNOWN_CORE_MW;
 use mesh30k_tasks_core::record::Event;
-use mesh30k_tasks_core::run_energy::RunBounds;
+use mesh30k_tasks_core::run_energy::RunEnergy;
 use mesh30k_tasks_core::spec::Program;
 
-use super::attempt_state::AttemptState;
-use super::funding::Funding;
+use super::shared_task::SharedTask;
 
-impl Funding {
+impl SharedTask {
     /// Counts a job that this node has run again.
     pub(super) fn count_rerun(&self, fuel: u64) {
         let footprint = self.footprint(self.context.services.me(), estimated_energy_mj(fuel, 0));
@@ -21,35 +19,22 @@ impl Funding {
     }
 
     /// Counts an attempt on `host` whose result is missing or not needed, if its run has started.
-    pub(super) fn count_lost_attempt(&self, host: NodeId, state: &AttemptState) {
+    pub(super) fn count_lost_attempt(&self, host: NodeId, energy: RunEnergy) {
         let cores = match &self.task.submission().spec.program {
             Program::Wasm(_) => 1,
             Program::Native(program) => u64::from(program.resources.cpus),
             // Run time says nothing about the work of an attached program.
             Program::Agent(_) => 0,
         };
-        if let Some(energy_mj) = state
-            .energy()
-            .energy_mj(cores * UNKNOWN_CORE_MW, monotonic())
-        {
+        if let Some(energy_mj) = energy.energy_mj(cores * UNKNOWN_CORE_MW, monotonic()) {
             self.task.log(Event::ExtraRun {
                 footprint: self.footprint(host, energy_mj),
             });
         }
     }
 
-    /// Returns a host's report with no more run time and energy than the age of this task allows.
-    pub(super) fn bounded(&self, report: &TaskReport) -> TaskReport {
-        let most = RunBounds::at_age(crate::services::now().since_ms(self.task.submission().at));
-        TaskReport {
-            wall_us: report.wall_us.min(most.wall_us),
-            energy_mj: report.energy_mj.min(most.energy_mj),
-            ..*report
-        }
-    }
-
     /// Estimates the emissions of this task's work on `host`.
-    pub(super) fn footprint(&self, host: NodeId, energy_mj: u64) -> Option<Footprint> {
+    fn footprint(&self, host: NodeId, energy_mj: u64) -> Option<Footprint> {
         let services = &self.context.services;
         let reading = services.live_mg_per_kwh().filter(|_| host == services.me());
         services.footprint(energy_mj, (host, reading), &self.task.submission().payer)

@@ -83,7 +83,7 @@ impl FreeWork {
         free_work
     }
 
-    /// Adds a part that ran without an escrow. Call this after the task has logged the result: a
+    /// Adds a part that ran for free. Call this after the task has logged the result: a
     /// crash in between then omits the part, and cannot count it twice.
     pub(super) fn add_part(
         &self,

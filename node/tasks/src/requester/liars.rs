@@ -5,10 +5,10 @@ use std::cmp::Reverse;
 use mesh30k_ledger::types::NodeId;
 use mesh30k_tasks_core::record::{Event, warning_about_other_tasks};
 
-use super::funding::Funding;
+use super::shared_task::SharedTask;
 use super::task::Task;
 
-impl Funding {
+impl SharedTask {
     /// Bans a host that this task has caught, and makes every task distrust its unverified results.
     /// The caller saves the memory.
     pub(super) fn distrust(&self, host: NodeId) {

@@ -1,7 +1,7 @@
 //! Runs a [`Link`] for each host that has runs of this node: sends its requests, and tells each
-//! attempt what it learns.
+//! task which of its runs have changed.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -10,29 +10,25 @@ use futures::stream::{FuturesUnordered, StreamExt as _};
 use mesh30k_ledger::types::{NodeId, TimeMs};
 use mesh30k_runtime::clock::monotonic;
 use mesh30k_runtime::supervise::spawn;
-use mesh30k_tasks_core::driver::AttemptError;
+use mesh30k_tasks_core::driver::AttemptId;
 use mesh30k_tasks_core::order::RunId;
 use mesh30k_tasks_core::run::{
-    Applied, CallError, Changes, Commands, Link, Phase, Plan, Request, Session, StartTimes,
+    Applied, CallError, Changes, Commands, Link, Plan, Request, RunCommand, Session, StartTimes,
     Superseded, Surroundings, View, Watch,
 };
-use mesh30k_types::time::MeshTimeUs;
 use parking_lot::Mutex;
-use tokio::sync::{Notify, watch};
+use tokio::sync::Notify;
 use tokio::time::sleep;
 
 use super::context::Context;
 use crate::executor::Origin;
 use crate::services::now;
-use crate::wire::{Delivery, OrderPayment, RunOrder};
+use crate::wire::{Delivery, RunOrder};
 
 /// Interval at which a link applies its timeouts.
 const TICK_MS: u64 = 250;
 /// Two ticks that are this far apart on the system clock mean that the machine was suspended.
 const SUSPENSION_MS_MIN: u64 = 5_000;
-
-/// What an attempt sees of its run.
-pub(super) type RunView = View<Arc<Delivery>>;
 
 /// The links of this node, by host.
 #[derive(Default)]
@@ -52,11 +48,19 @@ struct Entry {
 }
 
 /// The attempt behind a run.
-struct Follower {
-    order: RunOrder,
+pub(super) struct Follower {
+    pub(super) order: RunOrder,
     /// Whom the run is for, if its host is this node.
-    origin: Origin,
-    view: watch::Sender<RunView>,
+    pub(super) origin: Origin,
+    pub(super) attempt: AttemptId,
+    pub(super) changed: Arc<ChangedAttempts>,
+}
+
+/// The attempts of one task whose runs have changed since its driver last looked.
+#[derive(Default)]
+pub(super) struct ChangedAttempts {
+    attempts: Mutex<BTreeSet<AttemptId>>,
+    added: Notify,
 }
 
 /// The outcome of a [`Request`].
@@ -66,69 +70,64 @@ enum Answer {
     StartTimes { is_answered: bool },
 }
 
-/// A run on a host. Dropping it releases the run with its result, unless it is kept.
-pub(super) struct RunHandle {
-    context: Arc<Context>,
-    host: NodeId,
-    id: RunId,
-    view: watch::Receiver<RunView>,
-    on_drop: OnDrop,
-}
+impl ChangedAttempts {
+    /// Waits until an attempt may have been added.
+    pub(super) async fn added(&self) {
+        self.added.notified().await;
+    }
 
-/// What becomes of a run when its handle is dropped. Each variant is the [`Link`]'s method of that
-/// name.
-#[derive(Clone, Copy)]
-enum OnDrop {
-    Release,
-    Forget,
-    Detach,
+    pub(super) fn take(&self) -> BTreeSet<AttemptId> {
+        std::mem::take(&mut self.attempts.lock())
+    }
+
+    fn add(&self, attempt: AttemptId) {
+        self.attempts.lock().insert(attempt);
+        self.added.notify_one();
+    }
 }
 
 impl Context {
     /// Orders a run. If it was ordered `age_ms` ago, before a restart, only follows it.
     pub(super) fn order(
         self: &Arc<Self>,
-        (host, id): (NodeId, RunId),
-        (order, origin): (RunOrder, Origin),
-        plan: Plan,
+        id: RunId,
+        follower: Follower,
+        mut plan: Plan,
         age_ms: Option<u64>,
-    ) -> RunHandle {
-        let (sender, view) = watch::channel(View {
-            phase: Phase::Sent,
-            running_ms: 0,
-            start: None,
-            checkpoint_version: 0,
-            outcome: None,
-        });
-        self.with_link(host, |entry| {
-            entry.followers.insert(
-                id,
-                Follower {
-                    order,
-                    origin,
-                    view: sender,
-                },
-            );
+    ) {
+        let (_, on) = follower.attempt;
+        plan.order_bytes += follower.order.inputs.iter().map(Vec::len).sum::<usize>();
+        self.with_link(on.host, |entry| {
+            entry.followers.insert(id, follower);
             match age_ms {
                 Some(age_ms) => entry.link.resume(id, plan, age_ms, monotonic()),
                 None => entry.link.order(id, plan, monotonic()),
             }
         });
-        RunHandle {
-            context: Arc::clone(self),
-            host,
-            id,
-            view,
-            on_drop: OnDrop::Release,
-        }
     }
 
-    /// Removes a run from its host in the background, with its result.
-    pub(super) fn release(self: &Arc<Self>, host: NodeId, id: RunId) {
+    /// Returns what is known about a run.
+    pub(super) fn view(&self, host: NodeId, id: RunId) -> Option<View<Arc<Delivery>>> {
+        self.links.0.lock().links.get(&host)?.link.view(id)
+    }
+
+    /// Passes a command to the link to a host, which sends it in the background.
+    pub(super) fn command(self: &Arc<Self>, host: NodeId, id: RunId, command: RunCommand) {
         self.with_link(host, |entry| {
-            entry.followers.remove(&id);
-            entry.link.release(id, monotonic());
+            match command {
+                RunCommand::Renew(plan) => entry.set_limit(id, plan),
+                RunCommand::Release | RunCommand::Detach | RunCommand::Forget => {
+                    entry.followers.remove(&id);
+                }
+                RunCommand::Withdraw | RunCommand::Stop | RunCommand::StartAt(_) => {}
+            }
+            entry.link.command(id, command, monotonic());
         });
+    }
+
+    /// Removes a run from its host, with its result.
+    pub(super) fn release(self: &Arc<Self>, host: NodeId, id: RunId) {
+        self.command(host, id, RunCommand::Release);
     }
 
     /// Changes the link to a host. Starts one if there is none.
@@ -267,9 +266,19 @@ impl Entry {
 
     fn publish(&mut self) {
         for id in self.link.take_changed() {
-            if let Some((follower, view)) = self.followers.get(&id).zip(self.link.view(id)) {
-                follower.view.send_replace(view);
+            if let Some(follower) = self.followers.get(&id) {
+                follower.changed.add(follower.attempt);
             }
+        }
+    }
+
+    fn set_limit(&mut self, id: RunId, plan: Plan) {
+        let payment = self
+            .followers
+            .get_mut(&id)
+            .and_then(|it| it.order.payment.as_mut());
+        if let Some((payment, limit)) = payment.zip(plan.limit) {
+            payment.limit = limit;
         }
     }
 
@@ -303,74 +312,6 @@ impl Entry {
             sequence: batch.sequence,
             commands,
         }
-    }
-}
-
-impl RunHandle {
-    /// Returns what is known about the run.
-    pub(super) fn view(&mut self) -> RunView {
-        self.view.borrow_and_update().clone()
-    }
-
-    /// Waits until the view has changed since it was last read.
-    pub(super) async fn changed(&mut self) {
-        if self.view.changed().await.is_err() {
-            // The node is shutting down.
-            std::future::pending::<()>().await;
-        }
-    }
-
-    /// Asks for the run again. A paid run gets a new `payment`, whose funds are those of `plan`.
-    pub(super) fn renew(&self, plan: Plan, payment: Option<OrderPayment>) {
-        self.context.with_link(self.host, |entry| {
-            if let Some(follower) = entry.followers.get_mut(&self.id) {
-                follower.order.payment = payment;
-            }
-            entry.link.renew(self.id, plan);
-        });
-    }
-
-    pub(super) fn withdraw(&self) {
-        self.context
-            .with_link(self.host, |entry| entry.link.withdraw(self.id));
-    }
-
-    pub(super) fn stop(&self) {
-        self.context
-            .with_link(self.host, |entry| entry.link.stop(self.id, monotonic()));
-    }
-
-    pub(super) fn start_at(&self, at: MeshTimeUs) {
-        self.context
-            .with_link(self.host, |entry| entry.link.start_at(self.id, at));
-    }
-
-    /// Leaves the run on its host, because it is about to be paid or its result is not on disk.
-    pub(super) fn keep(mut self) {
-        self.on_drop = OnDrop::Forget;
-    }
-
-    /// Ends the attempt of a task that is ending, but leaves the result on the host.
-    pub(super) const fn detach(&mut self) -> AttemptError {
-        self.on_drop = OnDrop::Detach;
-        AttemptError::Detached
-    }
-}
-
-impl Drop for RunHandle {
-    fn drop(&mut self) {
-        // After a restart, this node asks for the same run again.
-        if self.context.services.shutdown.is_cancelled() {
-            return;
-        }
-        self.context.with_link(self.host, |entry| {
-            entry.followers.remove(&self.id);
-            match self.on_drop {
-                OnDrop::Release => entry.link.release(self.id, monotonic()),
-                OnDrop::Forget => entry.link.forget(self.id),
-                OnDrop::Detach => entry.link.detach(self.id, monotonic()),
-            }
-        });
     }
 }
 

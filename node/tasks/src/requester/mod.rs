@@ -1,17 +1,15 @@
 //! The requester's side of a task.
 //!
 //! Each task has a journal. It waits in the backlog until a host has room for it, and then gets one
-//! driver. The driver surveys candidates and starts an attempt for each waiting part. An attempt
-//! orders a run over the link to its host, which may be this node, follows it, and checks its
-//! result. A paid run needs an escrow slot, and goes on to payment. A free run needs no ledger: its
-//! result is stored, and then released on its host. When the task ends, the driver closes its
-//! escrows. Clients only read the task and send it commands, so they may come and go at any time.
+//! [driver](mesh30k_tasks_core::driver), which makes all decisions. This module does its I/O: it
+//! surveys candidates, loads [`inputs`], runs the [`links`] to the hosts, stores [`outputs`] and
+//! submits payments. Clients only read the task and send it commands, so they may come and go at any
+//! time.
 
-mod attempt;
-mod attempt_state;
 mod backlog;
 mod cancellation;
 mod checkpoint;
+mod commitments;
 mod context;
 mod damaged_task;
 mod deferral;
@@ -21,11 +19,10 @@ mod error;
 mod expansion;
 mod extra_runs;
 mod files;
-mod follow;
 mod free_work;
-mod funding;
 mod holdings;
 mod hosts;
+mod inputs;
 mod journal;
 mod liars;
 mod links;
@@ -35,17 +32,16 @@ mod names;
 mod new_task;
 mod offers;
 mod outlook;
+mod outputs;
 mod parts;
-mod payment;
 mod pool;
 mod proof;
 mod queue_state;
-mod refund;
 mod resume;
 mod retention;
 mod revocation;
-mod run_funds;
 mod secret_file;
+mod shared_task;
 mod stored_outbox;
 mod stored_task;
 mod submission;
@@ -55,7 +51,6 @@ mod tasks;
 mod token_rights;
 mod tunnels;
 mod turns;
-mod unsynced;
 mod uploads;
 
 pub use context::Context;

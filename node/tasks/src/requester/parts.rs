@@ -38,7 +38,7 @@ impl Task {
         only: Option<PartStatus>,
     ) -> impl Iterator<Item = PartRow> + Send + use<> {
         let task = self.clone();
-        let live = self.0.task.attempts.live_runs();
+        let live = self.0.task.live_runs();
         let mut next = from;
         std::iter::from_fn(move || {
             let record = task.0.task.record();
@@ -52,7 +52,7 @@ impl Task {
 
     /// Lists up to `limit` parts that are running or queued on a host.
     pub fn running_parts(&self, limit: usize) -> Vec<PartRow> {
-        let live = self.0.task.attempts.live_runs();
+        let live = self.0.task.live_runs();
         let record = self.0.task.record();
         if record.state() != TaskState::Running {
             return Vec::new();

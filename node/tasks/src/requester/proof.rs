@@ -1,5 +1,4 @@
-//! Proves a false receipt to the validators, which costs its host the bond and the receipt's
-//! payment.
+//! Proves a false receipt to the validators, which costs its host the bond.
 
 use std::time::Duration;
 
@@ -21,8 +20,8 @@ use mesh30k_types::failure::Failure;
 use mesh30k_types::job::Job;
 
 use super::context::Context;
-use crate::payer::of_wallet;
-use crate::wire::{AttestRequest, Evidence};
+use crate::payment::of_wallet;
+use crate::wire::AttestRequest;
 
 /// How long validators and the coordinator may fetch the job's files.
 const TICKET_VALID: Duration = Duration::from_secs(900);
@@ -39,8 +38,7 @@ impl Proof<'_> {
     /// the proof.
     pub(super) async fn submit(self) -> ProofRow {
         self.report_conflict().await;
-        let evidence = Evidence::Job(Box::new(self.job.clone()));
-        let proven = prove(self.context, &self.lie.receipt, &evidence).await;
+        let proven = prove(self.context, &self.lie.receipt, &self.job).await;
         let (transaction, outcome) = proven.map_or_else(
             |failure| (None, failure.to_string()),
             |(tx, outcome)| (Some(tx), outcome),
@@ -92,17 +90,17 @@ impl Proof<'_> {
 
 /// Collects the attestations of a quorum of validators and submits the proof. Returns its
 /// transaction and its effect.
-pub(super) async fn prove(
+async fn prove(
     context: &Context,
     receipt: &TaskReceipt,
-    evidence: &Evidence,
+    job: &Job,
 ) -> Result<(TxId, String), Failure> {
     let ledger = &context.services.ledger;
     let validators = ledger.reader().read(|state| query::validator_set(state))?;
     let mut answers: FuturesUnordered<_> = validators
         .0
         .iter()
-        .map(|validator| ask(context, validator, receipt, evidence))
+        .map(|validator| ask(context, validator, receipt, job))
         .collect();
     let mut attestations = Vec::new();
     let mut last_error = String::new();
@@ -139,23 +137,16 @@ async fn ask(
     context: &Context,
     validator: &Validator,
     receipt: &TaskReceipt,
-    evidence: &Evidence,
+    job: &Job,
 ) -> Result<Attestation, Failure> {
     let services = &context.services;
     let node = validator.node;
-    let ticket = match evidence {
-        Evidence::Job(job) => {
-            context.ticket(node, &order::Work::Job(Job::clone(job)), TICKET_VALID)
-        }
-        Evidence::Output { sealed, .. } => {
-            services.blobs.ticket(node, &[*sealed], &[], TICKET_VALID)
-        }
-    };
-    let evidence = evidence.clone();
+    let ticket = context.ticket(node, &order::Work::Job(job.clone()), TICKET_VALID);
+    let job = job.clone();
     let attestation = if node == services.me() {
         context
             .verifier
-            .attest(node, receipt, evidence, &ticket)
+            .attest(node, receipt, job, &ticket)
             .await
             .map_err(CallError::from)
     } else {
@@ -164,7 +155,7 @@ async fn ask(
                 node,
                 AttestRequest {
                     receipt: *receipt,
-                    evidence,
+                    job: Box::new(job),
                     ticket,
                 },
             )

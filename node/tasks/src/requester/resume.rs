@@ -7,13 +7,13 @@ use mesh30k_blobs::{Lease, Protection};
 use mesh30k_runtime::supervise::spawn;
 use mesh30k_tasks_core::backlog::TaskKind;
 use mesh30k_tasks_core::driver::losses_in_restart;
-use mesh30k_tasks_core::record::{Event, PartState, TaskRecord};
+use mesh30k_tasks_core::record::{Event, TaskRecord};
 use mesh30k_tasks_core::status::{PartResult, TaskState};
 use mesh30k_types::failure::Failure;
 
 use super::backlog::{self, Admission, Commands};
 use super::context::Context;
-use super::funding::Funding;
+use super::shared_task::SharedTask;
 use super::submission::{inputs_of, lease_remaining_inputs};
 use super::task::Task;
 use crate::services::blocking;
@@ -30,7 +30,7 @@ pub(super) fn protect_blobs<'a>(
 ) -> Protection {
     let mut files = Vec::new();
     let mut directories = Vec::new();
-    for Task(Funding { task, .. }) in tasks {
+    for Task(SharedTask { task, .. }) in tasks {
         let record = task.record();
         for (part, checkpoint) in record.checkpoints() {
             task.checkpoints().insert(
@@ -60,7 +60,6 @@ pub(super) fn resume(task: &Task, idle: &mut Vec<Task>, protection: Protection) 
         .record()
         .results()
         .for_each(|(part, result)| task.0.remember(part, result));
-    task.0.resume_refund_claims();
     let is_settled = stored.record().is_settled();
     let is_in_progress = is_in_progress(&stored.record());
     let losses = losses_in_restart(submission, &stored.record());
@@ -118,13 +117,9 @@ pub(super) fn start_backlog(
     spawn("task-backlog", shutdown.run_until_cancelled_owned(run));
 }
 
-/// Returns whether a task has a run on a host, or money to look after.
+/// Returns whether a task has a run on a host, or a host to pay.
 fn is_in_progress(record: &TaskRecord) -> bool {
-    let is_paying =
-        |state: &PartState| matches!(state, PartState::Accepted { .. } | PartState::Paid { .. });
-    record.placed_runs().next().is_some()
-        || record.parts().iter().any(is_paying)
-        || !record.funds.locked().is_zero()
+    record.placed_runs().next().is_some() || !record.tabs().is_empty()
 }
 
 /// Returns whether a free task with several parts has yet to place some.
@@ -136,21 +131,22 @@ fn is_half_placed(record: &TaskRecord) -> bool {
     has_unplaced
         && record.waiting().len() > 1
         && record.ended().is_none()
-        && record.funds.locked().is_zero()
+        && record.placed_runs().all(|run| run.free.is_some())
+        && record.tabs().is_empty()
 }
 
-async fn restore_results(funding: &Funding) {
-    if funding.task.record().results().next().is_none() {
+async fn restore_results(shared: &SharedTask) {
+    if shared.task.record().results().next().is_none() {
         return;
     }
-    let funding = funding.clone();
+    let shared = shared.clone();
     let restored = blocking(move || {
-        lease_unread_outputs(&funding);
-        let is_settled = funding.task.record().is_settled();
+        lease_unread_outputs(&shared);
+        let is_settled = shared.task.record().is_settled();
         if is_settled {
             Ok(())
         } else {
-            release_latest(&funding)
+            release_latest(&shared)
         }
     });
     if let Err(error) = restored.await {
@@ -158,38 +154,41 @@ async fn restore_results(funding: &Funding) {
     }
 }
 
-async fn readmit(Funding { context, task }: &Funding) -> Admission {
+async fn readmit(SharedTask { context, task }: &SharedTask) -> Admission {
     // A missing input fails the task when its part is attempted.
     let inputs = lease_remaining_inputs(context, &task.submission()).await;
     context.backlog.readmit(&task.submission(), inputs)
 }
 
 /// Returns whether the results of all waiting parts are in the cache. This function blocks.
-pub(super) fn is_cached(funding: &Funding) -> bool {
-    let waiting = funding.task.record().waiting().clone();
+pub(super) fn is_cached(shared: &SharedTask) -> bool {
+    let waiting = shared.task.record().waiting().clone();
     waiting
         .into_iter()
-        .all(|part| cached_result(funding, part).is_some())
+        .all(|part| cached_result(shared, part).is_some())
 }
 
 /// Finishes the waiting parts whose results are in the cache. This function blocks.
-pub(super) fn take_cached_results(funding: &Funding) {
-    let Funding { context, task } = funding;
+pub(super) fn take_cached_results(shared: &SharedTask) {
+    let SharedTask { context, task } = shared;
     let waiting = task.record().waiting().clone();
     for part in waiting {
-        let Some((result, output)) = cached_result(funding, part) else {
+        let Some((result, output)) = cached_result(shared, part) else {
             continue;
         };
         let earlier = task.record().runs_of(part).to_vec();
         for run in earlier {
             context.release(run.on.host, run.id);
         }
-        funding.keep_output(part, output);
+        shared.keep_output(part, output);
         task.log(Event::Cached { part, result });
     }
 }
 
-fn cached_result(Funding { context, task }: &Funding, part: u32) -> Option<(PartResult, Lease)> {
+fn cached_result(
+    SharedTask { context, task }: &SharedTask,
+    part: u32,
+) -> Option<(PartResult, Lease)> {
     let submission = &task.submission();
     if submission.spec.options.no_cache {
         return None;
@@ -209,40 +208,29 @@ fn cached_result(Funding { context, task }: &Funding, part: u32) -> Option<(Part
 
 /// Protects unread outputs from eviction. A task syncs its outputs before it ends, so only a
 /// running one can lose some.
-fn lease_unread_outputs(funding: &Funding) {
-    let Funding { context, task } = funding;
+fn lease_unread_outputs(shared: &SharedTask) {
+    let SharedTask { context, task } = shared;
     let record = task.record();
     let is_running = record.state() == TaskState::Running;
     let unread = record
         .results()
         .filter(|(part, _)| !record.is_output_read(*part));
-    let unread: Vec<_> = unread
-        .map(|(part, it)| (part, it.output, it.run.and_then(|run| run.payment)))
-        .collect();
+    let unread: Vec<_> = unread.map(|(part, it)| (part, it.output)).collect();
     drop(record);
-    for (part, output, payment) in unread {
+    for (part, output) in unread {
         match context.services.blobs.get(context.services.me(), &output) {
-            Some(lease) => funding.keep_output(part, lease),
-            None if is_running && payment.is_none() => task.log(Event::OutputLost { part }),
+            Some(lease) => shared.keep_output(part, lease),
+            None if is_running => task.log(Event::OutputLost { part }),
             None => {}
         }
     }
 }
 
 /// Repeats the releases that the restart may have interrupted.
-fn release_latest(Funding { context, task }: &Funding) -> Result<(), Failure> {
+fn release_latest(SharedTask { context, task }: &SharedTask) -> Result<(), Failure> {
     let record = task.record();
     let ended = record.ended_parts(0).count();
-    let is_free = |part: &u32| {
-        let run = record
-            .parts()
-            .get(*part as usize)
-            .and_then(|state| state.result()?.run);
-        run.is_some_and(|run| run.payment.is_none())
-    };
-    let latest = record
-        .ended_parts(ended.saturating_sub(UNRELEASED_MAX))
-        .filter(is_free);
+    let latest = record.ended_parts(ended.saturating_sub(UNRELEASED_MAX));
     let runs: Vec<_> = latest
         .filter_map(|part| record.latest_run(part).copied())
         .collect();

@@ -11,8 +11,7 @@ use mesh30k_runtime::clock::monotonic;
 use mesh30k_store::{Batch, Store, StoreError};
 use mesh30k_tasks_core::attached::CallChain;
 use mesh30k_tasks_core::caller::Payer;
-use mesh30k_tasks_core::payer::waiting_reason;
-use mesh30k_tasks_core::record::{Event, Submission, TaskRecord};
+use mesh30k_tasks_core::record::{Event, LiveRuns, Submission, TaskRecord};
 use mesh30k_tasks_core::retention::Size;
 use mesh30k_tasks_core::secrets::Secrets;
 use mesh30k_tasks_core::status::{Stage, TaskState, TaskStatus};
@@ -22,13 +21,11 @@ use mesh30k_types::failure::Failure;
 use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::watch;
 
-use super::attempt_state::AttemptStates;
 use super::dependencies::Dependency;
 use super::error::TaskError;
 use super::journal::TaskJournal;
 use super::queue_state::QueueState;
 use super::secret_file::SecretFile;
-use crate::payer::Owner;
 use crate::services::{blocking, now};
 
 /// Clients are told why a task is queued once it has waited for this long, so that an idle pool
@@ -41,13 +38,14 @@ pub(super) struct StoredTask {
     pub(super) size: Size,
     pub(super) journal: TaskJournal,
     pub(super) secret_file: SecretFile,
-    /// Serialises opening and closing escrows.
-    pub(super) funding: tokio::sync::Mutex<()>,
+    /// Held while a retry is prepared, so that only one of two begins.
+    pub(super) retrying: tokio::sync::Mutex<()>,
     /// What a blocked task will wait for. The wait takes them.
     pub(super) dependencies: Mutex<Vec<Arc<Dependency>>>,
     /// Alive while other tasks wait for this one.
     pub(super) awaited: Mutex<Weak<Dependency>>,
-    pub(super) attempts: AttemptStates,
+    /// The runs of the driver's attempts, as of its last tick.
+    live_runs: Mutex<Arc<LiveRuns>>,
     record: Mutex<TaskRecord>,
     /// How much of the emissions of extra runs the ledger has been told, in micrograms. A restart
     /// takes all for told, so that none counts twice.
@@ -120,10 +118,10 @@ impl StoredTask {
             secret_file: SecretFile::new(dir, submission.spec.id),
             submission: Mutex::new(submission),
             journal,
-            funding: tokio::sync::Mutex::default(),
+            retrying: tokio::sync::Mutex::default(),
             dependencies: Mutex::default(),
             awaited: Mutex::default(),
-            attempts: AttemptStates::default(),
+            live_runs: Mutex::default(),
             stated_extra_ug: AtomicU64::new(record.bill().extra_carbon_ug),
             record: Mutex::new(record),
             queue_state: Mutex::default(),
@@ -185,6 +183,14 @@ impl StoredTask {
         })
     }
 
+    pub(super) fn live_runs(&self) -> Arc<LiveRuns> {
+        Arc::clone(&self.live_runs.lock())
+    }
+
+    pub(super) fn set_live_runs(&self, runs: LiveRuns) {
+        *self.live_runs.lock() = Arc::new(runs);
+    }
+
     pub(super) fn outputs(&self) -> MutexGuard<'_, BTreeMap<u32, Lease>> {
         self.outputs.lock()
     }
@@ -211,8 +217,7 @@ impl StoredTask {
     }
 
     /// Fails if the journal may have lost a payment. The ledger cannot replace it: its state shows
-    /// which slots of an escrow were released, but neither for which job, nor which escrows belong
-    /// to a task.
+    /// neither which runs an escrow has paid, nor which escrows belong to a task.
     pub(super) fn check_may_pay(&self) -> Result<(), Failure> {
         if self.journal.has_lost_records() {
             return Err(Failure::declined(
@@ -224,14 +229,11 @@ impl StoredTask {
         Ok(())
     }
 
-    /// For an at-most-once task, records on disk that a part is about to be sent.
-    pub(super) async fn mark_sent(&self, part: u32) -> Result<(), Failure> {
-        if self.is_at_most_once() && !self.sent().contains(&part) {
-            let logged = self.log_durably(Event::Sending { part }).await;
-            logged.map_err(|error| Failure::internal(error.to_string()))?;
-            self.sent().insert(part);
+    /// Records that a part of an at-most-once task is about to be sent.
+    pub(super) fn mark_sent(&self, part: u32) {
+        if self.sent().insert(part) {
+            self.log(Event::Sending { part });
         }
-        Ok(())
     }
 
     /// Records that a part has certainly not started. Once the timeline is full, the part stays
@@ -247,7 +249,7 @@ impl StoredTask {
 
     pub(super) fn status(&self) -> TaskStatus {
         let version = *self.version.borrow();
-        let live = self.attempts.live_runs();
+        let live = self.live_runs();
         let mut status = {
             let record = self.record();
             TaskStatus {
@@ -461,29 +463,4 @@ fn not_accepted(error: impl std::error::Error) -> TaskError {
         "the task was not accepted: {error}; check the node's disk with `mesh30k doctor`, and \
          submit the task again"
     ))
-}
-
-impl Owner for StoredTask {
-    fn write_ahead(&self, event: Event) -> Result<(), Failure> {
-        self.change(|record| {
-            let at = now();
-            self.journal
-                .append(at, &event)
-                .map_err(|error| Failure::internal(error.to_string()))?;
-            record.apply(at, event);
-            Ok(())
-        })
-    }
-
-    fn on_event(&self, event: Event) {
-        self.log(event);
-    }
-
-    fn on_wait(&self, cause: Failure) {
-        self.set_reason(Some(waiting_reason(&cause)));
-    }
-
-    fn is_cancelling(&self) -> bool {
-        self.record().is_cancelling()
-    }
 }

@@ -22,23 +22,23 @@ use super::context::Context;
 use super::dependencies::{self, Dependency};
 use super::driver::drive;
 use super::error::TaskError;
-use super::funding::Funding;
 use super::proof::Proof;
 use super::queue_state::QueueState;
 use super::resume::is_cached;
+use super::shared_task::SharedTask;
 use super::stored_task::{QUIET_MS, StoredTask};
 use super::submission::{read_listings, sync_inputs};
 use super::token_rights::{check_retry, lease_own_inputs};
 use crate::services::blocking;
 
-/// How long a retry waits for the refund of the earlier run. It is shorter than the client's
+/// How long a retry waits for the payments of the earlier run. It is shorter than the client's
 /// default timeout.
-const REFUND_WAIT: Duration = Duration::from_secs(20);
+const SETTLE_WAIT: Duration = Duration::from_secs(20);
 
 /// A task that this node runs for a client. Clones refer to the same task, and dropping them does
 /// not affect it.
 #[derive(Clone)]
-pub struct Task(pub(super) Funding);
+pub struct Task(pub(super) SharedTask);
 
 impl Task {
     pub fn status(&self) -> TaskStatus {
@@ -128,7 +128,7 @@ impl Task {
         self.status()
     }
 
-    /// Waits until the task has ended and its unspent money is refunded.
+    /// Waits until the task has ended and has paid its hosts.
     pub async fn settled(&self) -> TaskStatus {
         self.0
             .task
@@ -201,9 +201,9 @@ impl Task {
         })
     }
 
-    /// Stops the task and waits until its money is refunded. Results that were already delivered
+    /// Stops the task and waits until it is settled. Results that were already delivered
     /// are kept and paid. The wait lasts as long as the ledger stalls. A caller may stop waiting,
-    /// and the refund continues.
+    /// and the payments continue.
     pub async fn cancel(&self) -> TaskStatus {
         self.stop(Event::Cancelling).await
     }
@@ -275,12 +275,12 @@ impl Task {
                 "account {payer} must approve the new limit; add --key with its key"
             )));
         }
-        if tokio::time::timeout(REFUND_WAIT, self.settled())
+        if tokio::time::timeout(SETTLE_WAIT, self.settled())
             .await
             .is_err()
         {
             return Err(TaskError::Unavailable(
-                "the task's refund is still waiting for the ledger; try again later".to_owned(),
+                "the task's payments are still waiting for the ledger; try again later".to_owned(),
             ));
         }
         let inherited = self.lease_inherited().await?;
@@ -293,7 +293,7 @@ impl Task {
         .await?;
         let inputs = sync_inputs(&self.0.context, inputs).await?;
         let admission = self.0.context.backlog.admit(&task.submission(), inputs)?;
-        let _turn = task.funding.lock().await;
+        let _turn = task.retrying.lock().await;
         let status = self.status();
         let resources = changed_resources(&task.submission().spec.program, limits)?;
         let failed = failed || task.submission().agents.is_some();
@@ -462,7 +462,7 @@ impl Task {
     }
 
     pub(super) fn new(context: &Arc<Context>, task: StoredTask) -> Self {
-        Self(Funding {
+        Self(SharedTask {
             context: Arc::clone(context),
             task: Arc::new(task),
         })

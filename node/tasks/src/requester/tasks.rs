@@ -25,6 +25,7 @@ use mesh30k_types::failure::Failure;
 use parking_lot::{Mutex, MutexGuard};
 
 use super::backlog::BacklogHandle;
+use super::commitments::Commitments;
 use super::context::Context;
 use super::damaged_task::DamagedTask;
 use super::dependencies::{self, Dependency};
@@ -108,7 +109,7 @@ impl Tasks {
             tasks: Arc::downgrade(&retained),
             recent_failures: Mutex::default(),
             links: Links::default(),
-            proof_turn: tokio::sync::Mutex::default(),
+            commitments: Commitments::default(),
             unpacking: Arc::new(tokio::sync::Semaphore::new(UNPACKING_MAX)),
             free_work,
             uploads,

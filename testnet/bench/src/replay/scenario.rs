@@ -308,7 +308,7 @@ impl Replay<'_> {
                 module: Hash::ZERO,
                 input: Hash::ZERO,
                 output: Hash::ZERO,
-                seal: None,
+                runs: 1,
                 exit_code: 0,
                 fuel,
                 tokens,

@@ -192,6 +192,16 @@ impl Testbed {
         Ok(spec)
     }
 
+    /// Submits a task, and waits for its last result but not for its payment.
+    pub(super) fn run_until_ended(&self, spec: &TaskSpec) -> Result<()> {
+        let mut status = self.requester.submit_task(spec)?;
+        while !status.state.has_ended() {
+            self.stop.check()?;
+            status = self.requester.poll_task(&spec.id, status.version)?;
+        }
+        Ok(())
+    }
+
     /// Runs tasks at the same time until all are settled. Fails unless all succeed.
     pub(super) fn finish(&self, specs: &[TaskSpec]) -> Result<Vec<TaskStatus>> {
         self.stop.check()?;

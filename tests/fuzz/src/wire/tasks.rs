@@ -1,4 +1,4 @@
-//! Fuzz target for the task lane: offers, orders, deliveries, keys and attestations.
+//! Fuzz target for the task lane: offers, orders, deliveries, sums and attestations.
 
 #[allow(dead_code, unreachable_pub, clippy::all)]
 #[path = "../../../../node/tasks/sandbox/src/error.rs"]
@@ -11,7 +11,7 @@ use mesh30k_ledger::codec::encode;
 use mesh30k_ledger::keys::Signature;
 use mesh30k_ledger::types::{AgentId, Hash, NodeId, Purpose, TimeMs, Uftns};
 use mesh30k_tasks_core::caller::CallerKind;
-use mesh30k_tasks_core::order::{Order, Quote, RunId, Signed, Slot, Work};
+use mesh30k_tasks_core::order::{Quote, RunId, Signed, Work};
 use mesh30k_tasks_core::run::{Command, Commands, Session, Watch};
 use mesh30k_types::blob::BlobRef;
 use mesh30k_types::connectivity::{Connectivity, Frame};
@@ -57,17 +57,7 @@ pub fn task_wire(bytes: &[u8]) {
 type Answer<R> = <R as Request<TaskCall>>::Answer;
 
 fn check_order(RunOrder { work, payment, .. }: &RunOrder) {
-    if let Some(payment) = payment.filter(|it| {
-        it.order
-            .is_signed_by(&key(1).public(), &CERTIFIED.world.context)
-    }) {
-        assert_eq!(
-            payment.order.message,
-            sample_order(),
-            "this order was never signed"
-        );
-    }
-    let rate = payment.map_or(Uftns::ZERO, |payment| payment.order.message.rate);
+    let rate = payment.as_ref().map_or(Uftns::ZERO, |payment| payment.rate);
     if let Work::Native(job) = work
         && job.check().is_ok()
     {
@@ -82,26 +72,6 @@ fn check_order(RunOrder { work, payment, .. }: &RunOrder) {
         && job.check().is_ok()
     {
         assert!(work.price(rate, 0, None) <= work.price(rate, job.limits.fuel, None));
-    }
-}
-
-fn sample_order() -> Order {
-    let run = RunId {
-        task: Hash([1; 32]),
-        part: 3,
-        attempt: 1,
-        work: Hash([2; 32]),
-    };
-    let slot = Slot {
-        escrow: Hash([3; 32]),
-        index: 1,
-    };
-    Order {
-        run,
-        agent: AgentId(5),
-        rate: Uftns(1_000),
-        limit: Uftns(2_000),
-        slot,
     }
 }
 
@@ -139,9 +109,11 @@ pub fn samples() -> Vec<(&'static str, Vec<u8>)> {
     let signature = Signature([0; 64]);
     let request = RunOrder {
         work: Work::Job(job),
-        agent: Some(sample_order().agent),
+        agent: Some(AgentId(5)),
         payment: Some(OrderPayment {
-            order: Signed::new(sample_order(), context, &key(1)),
+            rate: Uftns(1_000),
+            limit: Uftns(2_000),
+            mandate: None,
             quote: Some(Signed::new(
                 Quote {
                     rate: Uftns(1_000),
@@ -179,7 +151,12 @@ pub fn samples() -> Vec<(&'static str, Vec<u8>)> {
         memory_bytes: 0,
         purpose: request.purpose,
     };
-    let run = sample_order().run;
+    let run = RunId {
+        task: Hash([1; 32]),
+        part: 3,
+        attempt: 1,
+        work: Hash([2; 32]),
+    };
     let native_request = RunOrder {
         work: Work::Native(native),
         payment: None,

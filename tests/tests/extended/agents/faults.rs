@@ -1,11 +1,9 @@
 //! Faulty agents: the test acts as an attached program and violates the protocol.
 
-use std::process::Command;
 use std::thread;
 use std::time::Duration;
 
 use mesh30k_api::agents::{AttachAnswer, Declaration};
-use mesh30k_api::tasks::Stage;
 use mesh30k_api::work::LeasedCall;
 use mesh30k_client::{ApiClient, ClientError};
 use mesh30k_ledger::types::Skill;
@@ -211,40 +209,25 @@ pub(super) fn lost_task_fails_over_and_frozen_task_waits(mesh: &TestMesh) {
     );
 }
 
-/// Suspends the only validator, so that the requester holds the answer but cannot pay. Then kills
-/// the host.
-pub(super) fn answer_is_decrypted_only_after_payment(mesh: &mut TestMesh) {
+/// Suspends the only validator, so that the requester cannot pay for its answer. Then kills the host.
+pub(super) fn answer_needs_no_block_and_absent_host_is_paid(mesh: &mut TestMesh) {
     const ANSWER: &str = "worth its price";
     let user = Requester::at(mesh, 3);
     let audit = Audit::begin(mesh, 1, "alice");
     let validator = Pid::from_raw(mesh.pid(1).cast_signed()).unwrap();
-    let data_dir = mesh.node(3).data_dir.clone();
-    let can_read = || {
-        Command::new("grep")
-            .args(["-rqs", ANSWER])
-            .arg(&data_dir)
-            .status()
-            .unwrap()
-            .success()
-    };
     let (_, oracle) = attach(client(mesh, 2), "oracle", 60_000);
     user.wait_for_agents("oracle", 1);
     let task = user.detach("oracle --text '?' --key alice");
     let leased = next(&oracle);
+
     kill_process(validator, Signal::STOP).unwrap();
     assert_eq!(done(&oracle, &leased, ANSWER), 200);
-    user.wait_for_stage(&task, Stage::Ran);
-    mesh.kill(2);
-    assert!(
-        !can_read(),
-        "the requester has the answer without having paid"
-    );
+    let answered = user.exits(0, &format!("task wait {task}"), "being paid");
+    assert_eq!(answered.stdout, ANSWER);
 
+    mesh.kill(2);
     kill_process(validator, Signal::CONT).unwrap();
-    user.wait_for_stage(&task, Stage::Paid);
-    assert!(!can_read(), "the key must come from the host");
-    mesh.restart(2);
-    assert_eq!(user.ok(&format!("task wait {task}")), ANSWER);
-    assert!(can_read(), "the search cannot find answers at all");
+    let bill = user.api().wait_task(&task).unwrap().bill;
+    assert!(bill.owed_uftns.is_zero(), "{bill:?}");
     assert_eq!(audit.finish().payments.len(), 1);
 }

@@ -17,5 +17,5 @@ fn agents_attach_as_documented_and_faults_are_contained() {
     documented::documented_examples_work(&here, &there);
     faults::tokens_are_scoped(&mesh);
     faults::lost_task_fails_over_and_frozen_task_waits(&mesh);
-    faults::answer_is_decrypted_only_after_payment(&mut mesh);
+    faults::answer_needs_no_block_and_absent_host_is_paid(&mut mesh);
 }

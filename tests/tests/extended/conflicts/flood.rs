@@ -74,7 +74,7 @@ fn sorts(receipt: TaskReceipt) -> Vec<(Observation, Finding, &'static str)> {
         (output(), Finding::Ran(found), "quarantined"),
         (output(), Finding::Ran(signed), "open"),
         (
-            Observation::Failure { escrow: found },
+            Observation::Failure { task: found },
             Finding::Admitted,
             "upheld",
         ),

@@ -201,7 +201,13 @@ fn forged_output_needs_an_operator(mesh: &TestMesh, shell: &Shell, honest: Agent
     set_host_fault(mesh, 1, Some(Fault::Forge));
     // A requester that verifies a part uses its own output, and never looks at the delivered one.
     let unverified = "run toolbox.wasm --host 1 --verify never --text me -- upper";
-    assert_eq!(Requester::at(mesh, 4).ok(unverified), "ME");
+    let user = Requester::at(mesh, 4);
+    assert_eq!(user.exits(MESH_FAILED, unverified, "").stdout, "");
+    let task = user.tasks().remove(0);
+    assert!(
+        task.bill.cost_uftns.is_zero(),
+        "the forger is paid: {task:?}"
+    );
     let conflict = disputed_receipt(mesh, 1, "open");
     let id = conflict.id().to_string();
     let forger = conflict.case.conflict.agent;
@@ -231,27 +237,6 @@ fn forged_output_needs_an_operator(mesh: &TestMesh, shell: &Shell, honest: Agent
     assert!(shown.contains("quarantined by an operator"), "{shown}");
     eprintln!("{listed}{shown}");
     set_host_fault(mesh, 1, None);
-    let host = mesh
-        .api(2)
-        .nodes()
-        .unwrap()
-        .into_iter()
-        .find(|row| row.node == mesh.id(1))
-        .unwrap()
-        .account;
-    wait_until(
-        "the requester has proven the forgery, which refunds the payment",
-        MINUTE,
-        || {
-            let held = mesh.api(2).account(&host).unwrap().locked_earnings_uftns;
-            if held.is_zero() {
-                Ok(())
-            } else {
-                Err(format!("{held} is held for the host"))
-            }
-        },
-    );
-    Requester::at(mesh, 2).exits(MESH_FAILED, "run toolbox.wasm --host 1 -- true", "jail");
     forger
 }
 

@@ -197,25 +197,13 @@ impl Checker<'_> {
         }
     }
 
-    /// The supply is conserved, the hosts' earnings are held for them, and each transfer on the
-    /// ledger has arrived.
+    /// The supply is conserved, and each transfer on the ledger has arrived.
     fn money(&mut self) {
         let Money {
             totals,
             balances_uftns,
             received_uftns,
-            earned_uftns,
-            locked_earnings_uftns,
         } = self.observed.money;
-        // More can be held, because parts may have been released after the blocks were read.
-        if locked_earnings_uftns < earned_uftns {
-            self.report(
-                Anomaly::Money,
-                format!(
-                    "the hosts earned {earned_uftns} uFTNS, but {locked_earnings_uftns} are held"
-                ),
-            );
-        }
         if !totals.is_conserved() || totals.balances.0 != balances_uftns {
             self.report(
                 Anomaly::Money,

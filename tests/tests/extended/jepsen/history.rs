@@ -230,8 +230,4 @@ pub(super) struct Money {
     pub(super) balances_uftns: u64,
     /// What the recipient of all transfers has gained.
     pub(super) received_uftns: u64,
-    /// The base prices of the sealed parts that were released, or 0 if a lock may have ended.
-    pub(super) earned_uftns: u64,
-    /// The sum of the locked earnings, read account by account.
-    pub(super) locked_earnings_uftns: u64,
 }

@@ -43,7 +43,7 @@ fn short_schedule_loses_and_repeats_nothing() {
     let settings = Settings {
         duration: Duration::from_secs(20),
         kinds,
-        awaits_refunds: false,
+        awaits_payments: false,
     };
     run_all(
         &Network::ALL.map(|network| (1, network)),
@@ -63,7 +63,7 @@ fn long_schedules_lose_and_repeat_nothing() {
     let settings = Settings {
         duration: Duration::from_secs(number("DURATION_S", 120)),
         kinds: selected("FAULTS", FaultKind::ALL, FaultKind::name),
-        awaits_refunds: true,
+        awaits_payments: true,
     };
     let runs: Vec<_> = seeds
         .iter()
@@ -77,7 +77,7 @@ struct Settings {
     kinds: Vec<FaultKind>,
     /// Whether every task must settle. That takes a minute if its node was killed while it opened
     /// an escrow.
-    awaits_refunds: bool,
+    awaits_payments: bool,
 }
 
 /// Parses a list such as `1-50` or `7,12`.
@@ -197,7 +197,7 @@ fn run(root: &Path, network: Network, schedule: &Schedule, settings: &Settings) 
     )
     .unwrap();
 
-    let observed = observe::all(&cluster, &history, settings.awaits_refunds);
+    let observed = observe::all(&cluster, &history, settings.awaits_payments);
     eprintln!(
         "seed {}, {}: {}; {}",
         schedule.seed,

@@ -12,7 +12,7 @@ use mesh30k_api::routes;
 use mesh30k_api::tasks::{RetryRequest, TaskState, TaskStatus};
 use mesh30k_client::carbon_totals::CarbonTotals;
 use mesh30k_client::{ApiClient, ClientError, in_parallel};
-use mesh30k_ledger::features::escrow::{PROOF_WINDOW_MS, REVEAL_WINDOW_MS};
+use mesh30k_ledger::codec::encode;
 use mesh30k_ledger::operation::{Effect, Operation};
 use mesh30k_ledger::outcome::Outcome;
 use mesh30k_ledger::receipt::Receipt;
@@ -27,10 +27,10 @@ use super::history::{
 };
 use super::site::{Deadline, Site};
 
-/// The time for all remaining work and refunds.
+/// The time for all remaining work and payments.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(120);
 
-pub(super) fn all(cluster: &Cluster, history: &History, awaits_refunds: bool) -> Observations {
+pub(super) fn all(cluster: &Cluster, history: &History, awaits_payments: bool) -> Observations {
     let deadline = Deadline::after(DRAIN_TIMEOUT);
     let results = in_parallel(&cluster.sites, |site| {
         let own = history
@@ -49,7 +49,7 @@ pub(super) fn all(cluster: &Cluster, history: &History, awaits_refunds: bool) ->
     };
     let mut tasks = Vec::new();
     for site in &cluster.sites {
-        let settled = if awaits_refunds {
+        let settled = if awaits_payments {
             wait_settled(site, deadline)
         } else {
             Ok(())
@@ -252,7 +252,7 @@ fn read_ledger(
         .copied()
         .context("no node has a block")?;
     let mut escrows = Vec::new();
-    let mut earnings_uftns: BTreeMap<AccountId, u64> = BTreeMap::new();
+    let mut hosts = BTreeSet::new();
     for receipt in receipts.values().flatten() {
         let Outcome::Executed { effect, .. } = &receipt.outcome else {
             continue;
@@ -265,21 +265,24 @@ fn read_ledger(
             (Operation::EscrowRelease(release), Effect::PartReleased(part)) => {
                 let report = release.receipt.report;
                 let price_uftns = part.price.total.0;
+                // A sum of runs names no job, so only its repetition can be detected.
+                let job = if report.input == Hash::ZERO {
+                    Hash::of(&encode(&report))
+                } else {
+                    report.input
+                };
                 observed.payments.push(JobPayment {
                     task: report.task,
-                    job: report.input,
+                    job,
                     price_uftns,
                 });
-                if report.seal.is_some() {
-                    *earnings_uftns.entry(part.worker).or_default() += part.price.base.0;
-                }
+                hosts.insert(part.worker);
             }
             _ => {}
         }
     }
     let api = cluster.site(FOUNDER).api();
-    observed.money =
-        Deadline::after(OUTCOME_TIMEOUT).retry(|| read_money(&api, tip, &earnings_uftns))?;
+    observed.money = Deadline::after(OUTCOME_TIMEOUT).retry(|| read_money(&api, tip, &hosts))?;
     observed.validator_changes = api.validators()?.epoch.0;
     let mut locked: BTreeMap<Hash, u64> = BTreeMap::new();
     for id in &escrows {
@@ -338,13 +341,9 @@ fn read_blocks(cluster: &Cluster, observed: &mut Observations) -> BTreeMap<Heigh
     receipts
 }
 
-/// `earnings_uftns` has each host's base prices of sealed parts. Fails if the node is behind `tip`,
+/// `hosts` are the accounts that were paid. Fails if the node is behind `tip`,
 /// or if a new block arrives meanwhile.
-fn read_money(
-    api: &ApiClient,
-    tip: Height,
-    earnings_uftns: &BTreeMap<AccountId, u64>,
-) -> Result<Money> {
+fn read_money(api: &ApiClient, tip: Height, hosts: &BTreeSet<AccountId>) -> Result<Money> {
     let genesis = api.genesis()?;
     let mut accounts: BTreeSet<AccountId> = genesis
         .accounts
@@ -352,13 +351,8 @@ fn read_money(
         .map(|it| it.policy.account())
         .collect();
     accounts.insert(RECIPIENT);
-    accounts.extend(earnings_uftns.keys());
-    let CarbonTotals {
-        height,
-        time,
-        totals,
-        ..
-    } = CarbonTotals::fetch(api)?;
+    accounts.extend(hosts);
+    let CarbonTotals { height, totals, .. } = CarbonTotals::fetch(api)?;
     ensure!(
         height >= tip,
         "node {FOUNDER} is at block {height} of {tip}"
@@ -367,13 +361,6 @@ fn read_money(
         totals,
         ..Money::default()
     };
-    // A clock fault can end a lock early. In a private mesh, block time can also go back
-    // afterwards.
-    if genesis.kind().is_work_paid()
-        && time.since_ms(genesis.time) < REVEAL_WINDOW_MS.min(PROOF_WINDOW_MS)
-    {
-        money.earned_uftns = earnings_uftns.values().sum();
-    }
     for account in accounts {
         let row = match api.account(&account) {
             // The first transfer creates the recipient's account, and a private mesh has no
@@ -385,7 +372,6 @@ fn read_money(
         };
         ensure!(row.height == height, "the ledger keeps changing");
         money.balances_uftns += row.balance_uftns.0;
-        money.locked_earnings_uftns += row.locked_earnings_uftns.0;
         if account == RECIPIENT {
             money.received_uftns = row.balance_uftns.0;
         }

@@ -6,7 +6,7 @@ use std::thread;
 
 use mesh30k_api::tasks::TaskState;
 use mesh30k_client::in_parallel;
-use mesh30k_tests::audit::Audit;
+use mesh30k_tests::audit::{Audit, Statement};
 use mesh30k_tests::cli::Shell;
 use mesh30k_tests::mesh::TestMesh;
 use mesh30k_tests::stand_in::{StandIn, wait_for_servers};
@@ -108,6 +108,35 @@ fn seller_earns_exactly_what_clients_received() {
         "{payments:?}"
     );
     history_agrees_with_the_ledger(setup, earned);
+    answer_above_the_credit_is_complete_and_paid_once(setup, &server);
+}
+
+/// At 1 FTNS for 1,000 tokens, the buyer's credit covers about a third of this answer.
+fn answer_above_the_credit_is_complete_and_paid_once(setup: &Setup, server: &StandIn) {
+    const DEAR_TOKEN_UFTNS: u64 = 1_000;
+    let node = setup.mesh.api(BUYER);
+    let _agent = server.attach(
+        &setup.shell(SELLER),
+        "dear --model tiny --price 1 --no-trial",
+    );
+    wait_for_servers(&node, "dear", 1);
+    let account = node.node_account(setup.mesh.id(BUYER)).unwrap();
+    let audit = Audit::of(node, account);
+
+    let seen = setup.buyer.ask("dear", "#tokens=400", true);
+    let words: String = (0..400).map(|number| format!("w{number} ")).collect();
+    assert!(seen.content == words && seen.error.is_none(), "{seen:?}");
+
+    let price_uftns = seen.bill.unwrap().usage.tokens() * DEAR_TOKEN_UFTNS;
+    let paid_uftns =
+        |statement: Statement| -> u64 { statement.payments.iter().map(|it| it.price.base.0).sum() };
+    wait_until("the answer is paid", OUTCOME_TIMEOUT, || {
+        match paid_uftns(audit.so_far()) {
+            paid if paid >= price_uftns => Ok(()),
+            paid => Err(format!("{paid} of {price_uftns} uFTNS")),
+        }
+    });
+    assert_eq!(paid_uftns(audit.finish()), price_uftns);
 }
 
 fn history_agrees_with_the_ledger(setup: &Setup, earned_uftns: u64) {

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use mesh30k_client::carbon_totals::CarbonTotals;
 use mesh30k_plans_core::api::{PlanDetail, RunDetail, Simulation};
-use mesh30k_tests::audit::Audit;
+use mesh30k_tests::audit::{Audit, wait_for_earlier_payments};
 use mesh30k_tests::mesh::TestMesh;
 use mesh30k_tests::requester::Requester;
 
@@ -118,6 +118,7 @@ fn accuracy(
     // A simulation cannot know which parts will be verified, so it predicts the emissions of the
     // paid runs.
     let paid = || {
+        wait_for_earlier_payments(&mesh.api(1));
         let uses = CarbonTotals::fetch(&mesh.api(1)).unwrap().uses;
         let remote = uses.iter().filter(|row| row.key.host != requester);
         remote.fold((0, 0), |(ug, mj), row| {

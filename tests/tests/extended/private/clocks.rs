@@ -1,14 +1,11 @@
 //! Nodes whose system clocks are wrong. Only the nodes run under libfaketime; the commands see the
 //! true time.
 
-use std::fs;
-
 use mesh30k_runtime::clock::wall_ms;
 use mesh30k_tests::cli::unwrapped;
 use mesh30k_tests::clock::FakeClock;
 use mesh30k_tests::member::Member;
 use mesh30k_tests::native::Lab;
-use mesh30k_tests::store::{snapshot, task_journal};
 use mesh30k_tests::wait::{OUTCOME_TIMEOUT, wait_until};
 
 const DAY_S: i64 = 86_400;
@@ -107,65 +104,4 @@ fn remote_task_runs_although_the_requesters_clock_is_slow() {
         "slow"
     );
     wait_ready_at(&ben, 0);
-}
-
-/// The part counted as paid, and every retry waited in vain for its key.
-#[test]
-#[ignore = "takes three minutes: make soak"]
-fn call_can_be_retried_after_the_ledger_has_deleted_its_escrow() {
-    let mut ana = Member::init("ana");
-    let mut ben = ana.add("ben");
-    let mut host = Member::new("cleo");
-    host.start("join", &ana.invite("--temporary"));
-    host.wait_ready();
-    let gate = host.shell.home().join("gate");
-    let script = format!(
-        "touch {0}.called; until [ -e {0}.open ]; do sleep 0.1; done; cat",
-        gate.display()
-    );
-    fs::write(&gate, script).unwrap();
-    let attach = "agent attach gate --save --no-trial --price 0.01 --";
-    host.shell
-        .run_ok(&format!("{attach} sh {}", gate.display()));
-    ben.shell.run_ok("wallet faucet");
-    let task = ben
-        .shell
-        .run_ok("run gate --text hello --detach")
-        .trim_end()
-        .to_owned();
-    wait_until("the agent is called", OUTCOME_TIMEOUT, || {
-        fs::metadata(gate.with_extension("called")).map_err(|error| error.to_string())
-    });
-
-    // The only validator stops, so the release never executes.
-    ana.node = None;
-    fs::write(gate.with_extension("open"), "").unwrap();
-    wait_until("the release is signed", OUTCOME_TIMEOUT, || {
-        let journal = task_journal(&snapshot(&ben.dir()), &task);
-        if journal.contains("release_signed") {
-            Ok(())
-        } else {
-            Err(journal)
-        }
-    });
-    ben.node = None;
-    host.node = None;
-    // A longer step would not count as elapsed time.
-    for days in [25, 50, 75] {
-        boot(&mut ana, days * DAY_S);
-        wait_ready_at(&ana, days * DAY_S);
-    }
-    boot(&mut ben, 75 * DAY_S);
-    wait_ready_at(&ben, 75 * DAY_S);
-
-    let waiting = ben
-        .shell
-        .paste("wait", &format!("mesh30k task wait {task}"));
-    let failed = waiting.ended_within(4 * OUTCOME_TIMEOUT);
-    assert!(
-        unwrapped(&failed.stderr).contains("too old to be confirmed"),
-        "{failed:?}"
-    );
-    ana.shell.run_ok(&format!("{attach} cat"));
-    assert_eq!(ben.shell.run_ok(&format!("task retry {task}")), "hello");
 }

@@ -11,7 +11,7 @@ mod freezes;
 mod incompatible;
 mod invitations;
 mod models;
-mod modified_member;
+pub(crate) mod modified_member;
 mod nat;
 mod power_cut;
 mod pruning;

@@ -1,5 +1,7 @@
 //! A member with a modified program asks for what belongs to another member's job or context.
 
+use std::io;
+
 use borsh::{BorshDeserialize, BorshSerialize};
 use futures::{AsyncReadExt as _, AsyncWriteExt as _};
 use libp2p::StreamProtocol;
@@ -18,6 +20,7 @@ use mesh30k_tasks::wire::{
 use mesh30k_tasks_core::order::RunId;
 use mesh30k_tests::member::Member;
 use mesh30k_tests::native::{joined, ok, started, write};
+use mesh30k_tests::wait::{OUTCOME_TIMEOUT, wait_until};
 use mesh30k_tests::{lane_frame, store};
 use mesh30k_types::blob::BlobRef;
 use mesh30k_types::connectivity::Target;
@@ -26,48 +29,59 @@ use mesh30k_types::live_files::FileQuery;
 use mesh30k_types::time::MeshTimeUs;
 use serde_json::Value;
 
-use super::strangers::{REQUEST, connected};
+use super::strangers::{LocalNode, REQUEST, connected};
 
 /// The keys of a member whose own node is off.
-struct Impostor(NodeIdentity);
+pub(crate) struct Impostor(pub(crate) NodeIdentity);
 
 impl Impostor {
-    fn call<R: Request<TaskCall>>(&self, target: &Member, request: R) -> R::Answer {
+    pub(crate) fn call<R: Request<TaskCall>>(
+        &self,
+        target: &impl LocalNode,
+        request: R,
+    ) -> R::Answer {
         let body = encode(&request.into());
         decoded(&self.exchange(target, lanes::TASK, async |stream| {
-            lane_frame::write(stream, REQUEST, 1, &body).await.unwrap();
-            lane_frame::read_answer(stream).await.unwrap().1
+            lane_frame::write(stream, REQUEST, 1, &body).await?;
+            Ok(lane_frame::read_answer(stream).await?.1)
         }))
     }
 
     fn open_tunnel(&self, target: &Member, route: &JobRoute) -> Result<(), Failure> {
         decoded(&self.exchange(target, lanes::JOB, async |stream| {
-            // The node greets with one byte. The route and the decision follow their lengths.
-            stream.read_exact(&mut [0]).await.unwrap();
-            stream.write_all(&encode(&encode(route))).await.unwrap();
+            // The node's version, the route and the decision each follow their lengths.
+            let mut length = [0];
+            stream.read_exact(&mut length).await?;
+            stream.read_exact(&mut vec![0; length[0].into()]).await?;
+            stream.write_all(&encode(&encode(route))).await?;
             let mut length = [0; 4];
-            stream.read_exact(&mut length).await.unwrap();
+            stream.read_exact(&mut length).await?;
             let mut decision = vec![0; u32::from_le_bytes(length) as usize];
-            stream.read_exact(&mut decision).await.unwrap();
-            decision
+            stream.read_exact(&mut decision).await?;
+            Ok(decision)
         }))
     }
 
+    /// Tries again if the stream breaks. The target may close a new connection as a duplicate.
     fn exchange(
         &self,
-        target: &Member,
+        target: &impl LocalNode,
         lane: Lane,
-        talk: impl AsyncFnOnce(&mut libp2p::Stream) -> Vec<u8>,
+        talk: impl AsyncFn(&mut libp2p::Stream) -> io::Result<Vec<u8>>,
     ) -> Vec<u8> {
         let protocol = StreamProtocol::try_from_owned(lane.to_string()).unwrap();
-        let key = self.0.transport().unwrap();
-        connected(target, key, async |streams, peer| {
-            talk(&mut streams.open_stream(peer, protocol).await.unwrap()).await
+        wait_until("the node answers", OUTCOME_TIMEOUT, || {
+            let key = self.0.transport().unwrap();
+            connected(target, key, async |streams, peer| {
+                let opened = streams.open_stream(peer, protocol.clone()).await;
+                let mut stream = opened.map_err(|error| error.to_string())?;
+                talk(&mut stream).await.map_err(|error| error.to_string())
+            })
         })
     }
 }
 
-fn decoded<T: BorshSerialize + BorshDeserialize>(bytes: &[u8]) -> T {
+pub(crate) fn decoded<T: BorshSerialize + BorshDeserialize>(bytes: &[u8]) -> T {
     decode(bytes, bytes.len()).unwrap()
 }
 
@@ -76,7 +90,7 @@ fn identity(member: &Member) -> NodeIdentity {
 }
 
 #[track_caller]
-fn assert_refused<T>(answer: Result<T, Failure>, words: &str) {
+pub(crate) fn assert_refused<T>(answer: Result<T, Failure>, words: &str) {
     let refusal = answer.err().expect("a refusal");
     assert!(refusal.detail.contains(words), "{refusal}");
 }
@@ -93,7 +107,7 @@ fn attach(member: &Member, name: &str) -> AgentId {
 fn first_run(requester: &Member, task: &str) -> RunId {
     let journal = store::task_journal(&store::snapshot(&requester.dir()), task);
     let records: Vec<Value> = serde_json::from_str(&journal).unwrap();
-    let mut placements = records.iter().map(|record| &record["event"]["placed"]);
+    let mut placements = records.iter().map(|record| &record["event"][1]["placed"]);
     let placed = placements.find(|placed| placed["part"] == 0);
     let placed = placed.unwrap_or_else(|| panic!("no placement in {journal}"));
     RunId {

@@ -5,14 +5,19 @@ use std::time::Duration;
 
 use futures::{AsyncReadExt, StreamExt};
 use libp2p::identity::Keypair;
-use libp2p::{Multiaddr, PeerId, Stream, StreamProtocol, SwarmBuilder, noise, tcp, yamux};
+use libp2p::swarm::NetworkBehaviour;
+use libp2p::{
+    Multiaddr, PeerId, Stream, StreamProtocol, SwarmBuilder, identify, noise, tcp, yamux,
+};
 use libp2p_stream::OpenStreamError;
 use mesh30k_api::status::Status;
 use mesh30k_chain::SyncRequest;
+use mesh30k_client::ApiClient;
 use mesh30k_keys::identity::NodeIdentity;
 use mesh30k_ledger::codec::encode;
 use mesh30k_ledger::types::Height;
 use mesh30k_runtime::lanes::{self, Lane};
+use mesh30k_testnet::layout::NodeLayout;
 use mesh30k_tests::lane_frame;
 use mesh30k_tests::member::Member;
 
@@ -26,10 +31,32 @@ const UNSUPPORTED: u8 = 6;
 const FROM_LATER_VERSION: [u8; 2] = [255, 0];
 const PROBE_TIMEOUT: Duration = Duration::from_secs(20);
 
+/// A node on this machine that a peer can dial.
+pub(crate) trait LocalNode {
+    /// Returns a client for its API, and its port for peers.
+    fn endpoints(&self) -> (ApiClient, u16);
+}
+
+impl LocalNode for Member {
+    fn endpoints(&self) -> (ApiClient, u16) {
+        (self.api(), self.p2p_port)
+    }
+}
+
+impl LocalNode for NodeLayout {
+    fn endpoints(&self) -> (ApiClient, u16) {
+        (ApiClient::new(&self.api_url()), self.p2p_port)
+    }
+}
+
+fn protocol_prefix(status: &Status) -> String {
+    format!("/mesh30k/{}-{}", status.chain, status.genesis.short())
+}
+
 /// Returns libp2p's own protocols: identify, ping, both halves of the relay, Kademlia and, last,
 /// gossip.
 fn services(status: &Status) -> Vec<String> {
-    let own = format!("/mesh30k/{}-{}", status.chain, status.genesis.short());
+    let own = protocol_prefix(status);
     let common = [
         "/ipfs/id/1.0.0",
         "/ipfs/ping/1.0.0",
@@ -73,18 +100,27 @@ async fn is_handled(mut stream: Stream, body: &[u8]) -> bool {
     !String::from_utf8_lossy(&answer).contains("not a member")
 }
 
+#[derive(NetworkBehaviour)]
+struct Behaviour {
+    /// On a public network, a node serves only the peers that have identified themselves.
+    identify: identify::Behaviour,
+    streams: libp2p_stream::Behaviour,
+}
+
 /// Connects to `target` with `key`, and runs `probe` with the means to open streams to it.
 pub(super) fn connected<T>(
-    target: &Member,
+    target: &impl LocalNode,
     key: Keypair,
     probe: impl AsyncFnOnce(&mut libp2p_stream::Control, PeerId) -> T,
 ) -> T {
-    let status: Status = target.api().get("/v1/status").unwrap();
+    let (api, p2p_port) = target.endpoints();
+    let status: Status = api.get("/v1/status").unwrap();
     let peer: PeerId = status.peer_id.parse().unwrap();
-    let address: Multiaddr = format!("/ip4/127.0.0.1/tcp/{}/p2p/{peer}", target.p2p_port)
+    let address: Multiaddr = format!("/ip4/127.0.0.1/tcp/{p2p_port}/p2p/{peer}")
         .parse()
         .unwrap();
     let gossip = services(&status).pop().unwrap();
+    let version = format!("{}/1", protocol_prefix(&status));
     let probe = async {
         let mut swarm = SwarmBuilder::with_existing_identity(key)
             .with_tokio()
@@ -94,10 +130,13 @@ pub(super) fn connected<T>(
                 yamux::Config::default,
             )
             .unwrap()
-            .with_behaviour(|_| libp2p_stream::Behaviour::new())
+            .with_behaviour(|key| Behaviour {
+                identify: identify::Behaviour::new(identify::Config::new(version, key.public())),
+                streams: libp2p_stream::Behaviour::new(),
+            })
             .unwrap()
             .build();
-        let mut streams = swarm.behaviour().new_control();
+        let mut streams = swarm.behaviour().streams.new_control();
         // A node turns gossip off on a connection whose other end does not speak it.
         let _gossip = streams
             .accept(StreamProtocol::try_from_owned(gossip).unwrap())

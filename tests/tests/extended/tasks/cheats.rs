@@ -2,14 +2,13 @@
 //! security review.
 
 use mesh30k_api::harness::Fault;
-use mesh30k_api::jobs::JobList;
 use mesh30k_api::routes;
 use mesh30k_api::search::AgentMatches;
 use mesh30k_api::tasks::{Stage, TaskState};
 use mesh30k_client::ApiClient;
 use mesh30k_client::wallet::{Wallet, WalletError};
 use mesh30k_ledger::operation::{EscrowCancel, EscrowOpen, EscrowRelease, Operation};
-use mesh30k_ledger::types::{Hash, Height, Purpose, Uftns};
+use mesh30k_ledger::types::{Hash, Purpose, Uftns};
 use mesh30k_tests::audit::Audit;
 use mesh30k_tests::cli::{MESH_FAILED, unwrapped};
 use mesh30k_tests::mesh::TestMesh;
@@ -95,9 +94,10 @@ fn new_liar_is_never_paid(mesh: &TestMesh, user: &Requester, number: u32) {
         user.ok(&format!("{upper} --host {liar} --host {honest} -- upper")),
         words.concat().to_uppercase()
     );
-    let payments = audit.finish().payments;
+    let statement = audit.finish();
+    let payments = &statement.payments;
     assert!(
-        payments.len() >= 8
+        statement.runs() >= 8
             && payments
                 .iter()
                 .all(|paid| paid.receipt.report.host == honest),
@@ -105,10 +105,7 @@ fn new_liar_is_never_paid(mesh: &TestMesh, user: &Requester, number: u32) {
     );
 
     let explained = unwrapped(&Requester::at(mesh, number).ok("doctor unpaid"));
-    assert!(
-        explained.contains("This node completed a part of a task"),
-        "{explained}"
-    );
+    assert!(explained.contains("has not paid"), "{explained}");
 
     prove(mesh, user, &task.id, number);
     // Node 4 has never seen a lie, and the host has stopped lying. Only the proof on the ledger is
@@ -191,7 +188,7 @@ fn work_is_not_free() {
     }
 
     let task = user.detach(&format!("{job} -- spin 1000000"));
-    user.wait_for_stage(&task, Stage::Locked);
+    user.wait_for_stage(&task, Stage::Placed);
     user.ok(&format!("task cancel {task}"));
     assert_eq!(
         user.exits(MESH_FAILED, &format!("task result {task}"), "cancelled")
@@ -205,7 +202,7 @@ fn work_is_not_free() {
 /// filing claims.
 #[test]
 fn host_cannot_move_an_escrow() {
-    let mut mesh = two_nodes();
+    let mesh = two_nodes();
     let alice = mesh.wallet("alice", 1);
     let audit = Audit::begin(&mesh, 1, "alice");
     paid_cat(&alice, &[mesh.id(2)], b"honest work").unwrap();
@@ -249,10 +246,7 @@ fn host_cannot_move_an_escrow() {
         deficit_ug: 0,
         extra_ug: 0,
     });
-    for attempt in [
-        release.clone(),
-        Operation::EscrowCancel(EscrowCancel { escrow }),
-    ] {
+    for attempt in [release, Operation::EscrowCancel(EscrowCancel { escrow })] {
         match host.execute(attempt, OUTCOME_TIMEOUT) {
             Err(WalletError::Rejected { reason, .. })
                 if reason.contains("the escrow belongs to") => {}
@@ -268,12 +262,6 @@ fn host_cannot_move_an_escrow() {
             .released_parts,
         0
     );
-    // The opener passes that check. The ledger then finds that it already holds this receipt's
-    // payment.
-    match alice.execute(release, OUTCOME_TIMEOUT) {
-        Err(WalletError::Rejected { reason, .. }) if reason.contains("already paid") => {}
-        other => panic!("{other:?}"),
-    }
     alice
         .execute(
             Operation::EscrowCancel(EscrowCancel { escrow }),
@@ -281,77 +269,21 @@ fn host_cannot_move_an_escrow() {
         )
         .unwrap();
     assert!(audit.finish().payments.is_empty());
-    drained_host_has_published_its_key(&mesh, &alice);
-    stopped_host_has_published_its_key(&mut mesh, &alice);
+    withheld_output_is_computed_by_the_requester(&mesh);
 }
 
-/// The owner of a drained host may switch it off at once.
-fn drained_host_has_published_its_key(mesh: &TestMesh, alice: &Wallet) {
+/// The host demands its payment first, and then delivers nothing.
+fn withheld_output_is_computed_by_the_requester(mesh: &TestMesh) {
+    set_host_fault(mesh, 2, Some(Fault::WithholdOutput));
     let audit = Audit::begin(mesh, 1, "alice");
-    let before = mesh.height(1);
-    let host = mesh.api(2).as_owner().unwrap();
-    paid_cat(alice, &[mesh.id(2)], b"work before a drain").unwrap();
-    host.post::<_, JobList>("/v1/jobs/drain", &()).unwrap();
-    wait_until("the host is drained", OUTCOME_TIMEOUT, || {
-        let list: JobList = host.get("/v1/jobs").unwrap();
-        if list.is_drained {
-            Ok(())
-        } else {
-            Err(format!("{list:?}"))
-        }
-    });
-    assert_key_is_published(mesh, audit, before);
-    host.post::<_, JobList>("/v1/jobs/resume", &()).unwrap();
-}
-
-/// A host that was stopped right after paid work did not publish its key, and lost the payment an
-/// hour later.
-fn stopped_host_has_published_its_key(mesh: &mut TestMesh, alice: &Wallet) {
-    let audit = Audit::begin(mesh, 1, "alice");
-    let before = mesh.height(1);
-    paid_cat(alice, &[mesh.id(2)], b"last work").unwrap();
-    assert!(mesh.stop(2));
-    assert_key_is_published(mesh, audit, before);
-}
-
-/// Checks that a block after `before` already has the key for the audit's first payment.
-#[track_caller]
-fn assert_key_is_published(mesh: &TestMesh, audit: Audit, before: Height) {
-    let last = mesh.height(1);
-    let api = mesh.api(1);
-    let report = audit.finish().payments[0].receipt.report;
-    let blocks = (before.0 + 1..=last.0).map(|height| api.block(Height(height)).unwrap());
-    let mut sent = blocks
-        .flat_map(|block| block.transactions)
-        .map(|id| api.receipt(&id).unwrap().transaction.tx);
-    let is_published = sent.any(|tx| {
-        let payment = report.payment_id(&tx.context());
-        matches!(&tx.op, Operation::RevealKeys(reveal) if reveal.keys.iter().any(|key| key.payment == payment))
-    });
-    assert!(is_published, "the key is not on the ledger: {report:?}");
-}
-
-/// A host took the payment for an agent's answer and withheld the key. The answer was lost.
-#[test]
-#[ignore = "starts its own mesh: make soak"]
-fn requester_reads_a_withheld_key_from_the_ledger() {
-    let mesh = TestMesh::start_with_newcomer();
-    let user = Requester::at(&mesh, 1);
-    let host = Requester::at(&mesh, 2);
-    let _agent = host.attach("shout", "--price 0.01 -- tr a-z A-Z");
-    user.wait_for_agents("shout", 1);
-    set_host_fault(&mesh, 2, Some(Fault::WithholdKey));
-    let audit = Audit::begin(&mesh, 1, "alice");
-    assert_eq!(user.ok("run shout --text hello --key alice"), "HELLO");
-    let earner = mesh
-        .api(1)
-        .account(&audit.finish().payments[0].worker)
-        .unwrap();
-    // The host has published its key without any balance.
+    let command = "run toolbox.wasm --remote --key alice --verify never --text kept -- upper";
+    let done = Requester::at(mesh, 1).report(0, command);
     assert_eq!(
-        (earner.balance_uftns, earner.locked_earnings_uftns),
-        (Uftns::ZERO, Uftns(10_000))
+        (done.stdout.as_str(), done.task.bill.verified_parts),
+        ("KEPT", 1),
+        "{done:?}"
     );
+    assert_eq!(audit.finish().runs(), 1);
 }
 
 /// Finding H3: `echo junk`, attached under an honest agent's name at half its price, got 10 of 10

@@ -18,8 +18,9 @@ use super::four_nodes;
 const REQUESTER: u32 = 1;
 const HOSTS: [u32; 2] = [2, 3];
 const PARTS: u32 = 6;
-/// Each part is at least placed, fetched, run and paid.
-const TIMELINE_ENTRIES_MIN: u32 = 4 * PARTS;
+/// A kill comes after fewer entries than this. Each part is at least placed, fetched and run, so the
+/// last quarter of the range mostly hits the last payments.
+const TIMELINE_ENTRIES_MAX: u32 = 4 * PARTS;
 
 #[derive(Clone, Copy, Debug)]
 enum Victim {
@@ -49,12 +50,12 @@ fn task_with_a_truncated_journal_does_not_pay_again() {
     assert!(mesh.stop(REQUESTER));
     let log = write_ahead_log(&mesh.node(REQUESTER).data_dir);
     let bytes = fs::read(&log).unwrap();
-    let accepted = br#"{"accepted":"#;
+    let charged = br#"{"charged":"#;
     fs::write(
         &log,
         &bytes[..bytes
-            .windows(accepted.len())
-            .position(|it| it == accepted)
+            .windows(charged.len())
+            .position(|it| it == charged)
             .unwrap()],
     )
     .unwrap();
@@ -92,7 +93,7 @@ fn survive(kills: u32) {
             .collect();
         let task = start(&mesh, &inputs);
         let [stage, host, ..] = Hash::of(&round.to_le_bytes()).0.map(u32::from);
-        wait_for_entries(&owner(&mesh), &task, stage % TIMELINE_ENTRIES_MIN);
+        wait_for_entries(&owner(&mesh), &task, stage % TIMELINE_ENTRIES_MAX);
         kill(&mut mesh, victim, HOSTS[host as usize % HOSTS.len()], &task);
 
         let api = owner(&mesh);
@@ -122,7 +123,7 @@ fn survive(kills: u32) {
             .into_iter()
             .filter_map(|part| part.result?.run?.payment);
         assert!(
-            paid.len() == inputs.len() && paid == accepted.collect(),
+            statement.runs() == inputs.len() && paid == accepted.collect(),
             "{statement:?}\n{context}"
         );
         assert_eq!(

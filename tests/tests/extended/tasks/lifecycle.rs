@@ -16,7 +16,7 @@ fn tasks_can_be_detached_interrupted_and_retried() {
     let mesh = two_nodes();
     let user = Requester::at(&mesh, 1);
     detached_task_is_found_again(&mesh, &user);
-    ctrl_c_frees_the_money(&mesh, &user);
+    ctrl_c_costs_nothing(&mesh, &user);
     cancelled_task_is_retried(&mesh, &user);
 }
 
@@ -30,6 +30,7 @@ fn detached_task_is_found_again(mesh: &TestMesh, user: &Requester) {
     user.exits(7, &format!("task wait {failing}"), "");
     user.ok(&format!("task wait {noisy}"));
     assert!(user.ok(&format!("task logs {noisy}")).contains("beware"));
+    user.wait_for_stage(&loud.parse().unwrap(), Stage::Paid);
     let short = &loud[..8];
     let stages: Vec<Stage> = user
         .report(0, &format!("task wait {short}"))
@@ -68,14 +69,17 @@ fn detached_task_is_found_again(mesh: &TestMesh, user: &Requester) {
     assert_eq!(audit.finish().payments.len(), 3);
 }
 
-fn ctrl_c_frees_the_money(mesh: &TestMesh, user: &Requester) {
+fn ctrl_c_costs_nothing(mesh: &TestMesh, user: &Requester) {
     let audit = Audit::begin(mesh, 1, "alice");
     let known = user.tasks().len();
     let command = user.start("loop", "run toolbox.wasm --remote --key alice -- loop");
-    wait_until("money is locked", OUTCOME_TIMEOUT, || match user.tasks() {
-        tasks if tasks.len() > known && !tasks[0].bill.locked_uftns.is_zero() => Ok(()),
-        _ => Err(command.said()),
+    let task = wait_until("the task is listed", OUTCOME_TIMEOUT, || {
+        match user.tasks() {
+            tasks if tasks.len() > known => Ok(tasks[0].id),
+            _ => Err(command.said()),
+        }
     });
+    user.wait_for_stage(&task, Stage::Placed);
     let answer = command.interrupt();
     assert_eq!(
         (answer.code, answer.stdout.as_str()),
@@ -84,10 +88,7 @@ fn ctrl_c_frees_the_money(mesh: &TestMesh, user: &Requester) {
     );
     assert_eq!(user.tasks()[0].state, TaskState::Cancelled);
     let statement = audit.finish();
-    assert!(
-        statement.locked_uftns() > 0 && statement.payments.is_empty(),
-        "{statement:?}"
-    );
+    assert!(statement.escrows.is_empty(), "{statement:?}");
 }
 
 fn cancelled_task_is_retried(mesh: &TestMesh, user: &Requester) {

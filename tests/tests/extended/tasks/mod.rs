@@ -2,7 +2,8 @@
 //!
 //! - `lifecycle`: detaching, cancelling and retrying.
 //! - `bad_input`: each mistake and each bomb has an exit code, and loses no money.
-//! - `payment`: little is locked, and many commands can share one key.
+//! - `payment`: each result is paid once, and many commands can share one key.
+//! - `debtor`: a modified node that never pays gets no more than its credit.
 //! - `deferral`: `--within` waits for cleaner power, also across a restart.
 //! - `kills`: each accepted execution is paid once, whichever process is killed.
 //! - `cheats`: attacks by hosts and by requesters that used to pay off.
@@ -11,6 +12,7 @@
 
 mod bad_input;
 mod cheats;
+mod debtor;
 mod deferral;
 mod kills;
 mod lifecycle;

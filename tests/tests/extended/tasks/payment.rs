@@ -2,19 +2,22 @@
 
 use std::collections::BTreeSet;
 
+use mesh30k_api::tasks::Stage;
 use mesh30k_tests::audit::Audit;
 use mesh30k_tests::mesh::TestMesh;
 use mesh30k_tests::requester::Requester;
 
-use super::two_nodes;
+use super::{debtor, two_nodes};
 
 #[test]
-fn little_is_locked_and_one_key_pays_many_tasks() {
-    let mesh = two_nodes();
+fn tasks_are_paid_once_and_credit_is_limited() {
+    let mut mesh = two_nodes();
     let user = Requester::at(&mesh, 1);
     long_part_raises_its_order(&mesh, &user);
     agent_locks_about_its_price(&mesh, &user);
+    result_above_the_credit_is_paid_first(&mesh, &user);
     fifty_commands_share_one_key(&mesh, &user);
+    debtor::modified_node_gets_only_its_credit(&mut mesh);
 }
 
 fn long_part_raises_its_order(mesh: &TestMesh, user: &Requester) {
@@ -32,10 +35,7 @@ fn long_part_raises_its_order(mesh: &TestMesh, user: &Requester) {
         fuel > 15_000_000_000 && payment.price.base.0.abs_diff(fuel / 1_000_000 + 100) <= 1,
         "{payment:?}"
     );
-    assert!(
-        statement.escrows.len() > 1,
-        "the first order was large enough: {statement:?}"
-    );
+    assert_eq!(statement.escrows.len(), 1, "{statement:?}");
     assert!(
         statement.locked_uftns() <= 4 * statement.cost_uftns(),
         "{statement:?}"
@@ -56,6 +56,25 @@ fn agent_locks_about_its_price(mesh: &TestMesh, user: &Requester) {
         payment.price.base.0 == 10_000 && statement.locked_uftns() < 20_000,
         "{statement:?}"
     );
+}
+
+/// The credit is 0.1 FTNS, plus half of the few hundredths that the earlier steps have paid.
+fn result_above_the_credit_is_paid_first(mesh: &TestMesh, user: &Requester) {
+    let host = Requester::at(mesh, 2);
+    let _agent = host.attach("dear", "--price 0.2 -- tr a-z A-Z");
+    user.wait_for_agents("dear", 1);
+    let audit = Audit::begin(mesh, 1, "alice");
+    let done = user.report(0, "run dear --text hello --key alice");
+    assert_eq!(done.stdout, "HELLO");
+
+    let places = [Stage::Paid, Stage::Done]
+        .map(|stage| done.timeline.iter().position(|entry| entry.stage == stage));
+    assert!(places[0].is_some() && places.is_sorted(), "{done:?}");
+    let statement = audit.finish();
+    let [payment] = statement.payments[..] else {
+        panic!("{statement:?}")
+    };
+    assert_eq!(payment.price.base.0, 200_000);
 }
 
 fn fifty_commands_share_one_key(mesh: &TestMesh, user: &Requester) {

@@ -33,10 +33,7 @@ fn no_honest_host_is_accused_in_10000_parts() {
         "{status:?}"
     );
     assert_eq!(
-        (
-            status.bill.verified_parts as usize,
-            audit.finish().payments.len()
-        ),
+        (status.bill.verified_parts as usize, audit.finish().runs()),
         (PARTS, PARTS)
     );
     for (part, input) in (0..).zip(&inputs) {

@@ -11,9 +11,10 @@ use mesh30k_client::wallet::Wallet;
 use mesh30k_keys::identity::read_account_key;
 use mesh30k_ledger::operation::{Operation, Transfer};
 use mesh30k_ledger::types::{AccountId, Uftns};
+use mesh30k_tests::chain::Chain;
 use mesh30k_tests::cli::Background;
 use mesh30k_tests::internet::{Emulator, Internet, Link, Machine, Router};
-use mesh30k_tests::wait::{OUTCOME_TIMEOUT, Stopwatch, pause, wait_until};
+use mesh30k_tests::wait::{OUTCOME_TIMEOUT, Stopwatch, pause, wait_closely, wait_until};
 use serde_json::{Value, json};
 use tempfile::TempDir;
 
@@ -23,6 +24,10 @@ const RUNS_DEFAULT: usize = 3;
 const SHARE_OF_TCP_MIN: f64 = 0.8;
 const SLOWDOWN_BESIDE_DOWNLOAD_MAX: f64 = 2.0;
 const TIMES_ETCD_MAX: f64 = 2.5;
+const PARTS: u32 = 1_000;
+const SLOWDOWN_OF_DISTANT_PARTS_MAX: f64 = 1.3;
+const ROUND_TRIPS_PER_RUN_MAX: f64 = 2.5;
+const TRANSACTIONS_MAX: usize = 100;
 /// Longer than a leader's lease and the block interval.
 const PAUSE: Duration = Duration::from_secs(3);
 /// The time in which a download fills the queues.
@@ -110,16 +115,16 @@ fn emulator_keeps_its_round_trip_rate_and_loss() {
     assert!((0.5..5.0).contains(&lossy_mbit));
 }
 
-/// A private mesh in which a laptop downloads from a host. Only the host's link is slow, so plain
+/// A private mesh in which a laptop uses a distant host. Only the host's link is slow, so plain
 /// TCP from the host to the public server meets the same conditions.
-struct Downloads {
+struct DistantHost {
     sites: [Site; 3],
     emulator: Emulator,
     _internet: Internet,
     _root: TempDir,
 }
 
-impl Downloads {
+impl DistantHost {
     /// Puts the host and the laptop each behind such a router.
     fn start(router: Option<Router>) -> Self {
         let root = tempfile::tempdir().unwrap();
@@ -206,14 +211,14 @@ const PATHS: [(&str, Option<Router>); 3] = [
 fn files_keep_up_with_tcp() {
     let mut shares = Vec::new();
     for (name, router) in PATHS {
-        shares.push(Downloads::start(router).share_of_tcp(
+        shares.push(DistantHost::start(router).share_of_tcp(
             &format!("60 to 100 ms, {name}"),
             JITTERY,
             100,
         ));
     }
 
-    let mesh = Downloads::start(None);
+    let mesh = DistantHost::start(None);
     for (least_ms, most_ms) in [(80, 80), (75, 85), (70, 90), (4, 44)] {
         let name = format!("{least_ms} to {most_ms} ms");
         shares.push(mesh.share_of_tcp(&name, link(least_ms, most_ms - least_ms), 100));
@@ -235,7 +240,7 @@ fn files_keep_up_with_tcp_despite_loss() {
         loss_percent: 1,
         ..JITTERY
     };
-    let share = Downloads::start(None).share_of_tcp("60 to 100 ms, 1 % loss", lossy, 10);
+    let share = DistantHost::start(None).share_of_tcp("60 to 100 ms, 1 % loss", lossy, 10);
 
     assert!(share >= SHARE_OF_TCP_MIN, "{share:.2}");
 }
@@ -248,7 +253,7 @@ fn downloads_do_not_hold_up_tasks() {
 
     let mut slowdowns = Vec::new();
     for (name, router) in PATHS {
-        let mesh = Downloads::start(router);
+        let mesh = DistantHost::start(router);
         let [_, host, laptop] = &mesh.sites;
         let _job = laptop.spawn(SERVE);
         laptop.script(
@@ -273,6 +278,96 @@ fn downloads_do_not_hold_up_tasks() {
             .all(|slowdown| *slowdown <= SLOWDOWN_BESIDE_DOWNLOAD_MAX),
         "{slowdowns:.2?}"
     );
+}
+
+#[test]
+#[ignore = "checks timings: make soak"]
+fn free_tasks_need_few_round_trips() {
+    const ROUND_TRIP_MS: u32 = 80;
+
+    let mesh = DistantHost::start(None);
+    let laptop = &mesh.sites[2];
+    let without_and_with_delay = |command: &str| {
+        [0, ROUND_TRIP_MS].map(|round_trip_ms| {
+            let link = Link {
+                round_trip_ms,
+                ..Link::default()
+            };
+            mesh.emulator.set(&[Link::default(), link]);
+            after_pause(|| command_seconds(laptop, command))
+        })
+    };
+    println!("| time for | without delay | at {ROUND_TRIP_MS} ms | difference |");
+
+    let [near_s, far_s] = without_and_with_delay("run --host host -- true");
+    let round_trips = (far_s - near_s) * 1e3 / f64::from(ROUND_TRIP_MS);
+    println!("| one `run` | {near_s:.3} s | {far_s:.3} s | {round_trips:.2} round trips |");
+
+    let parts = format!("run --host host --array 1-{PARTS} -- true {{index}}");
+    let [near_s, far_s] = without_and_with_delay(&parts);
+    let slowdown = far_s / near_s;
+    println!("| {PARTS} empty parts | {near_s:.2} s | {far_s:.2} s | {slowdown:.2} times |");
+
+    assert!(round_trips <= ROUND_TRIPS_PER_RUN_MAX, "{round_trips:.2}");
+    assert!(slowdown <= SLOWDOWN_OF_DISTANT_PARTS_MAX, "{slowdown:.2}");
+}
+
+/// Reads the task as untyped JSON, so that it can also measure an older binary.
+#[test]
+#[ignore = "checks timings: make soak"]
+fn paid_parts_share_transactions() {
+    const TOOLBOX: &str = "run builtin:toolbox --rerun";
+
+    let root = tempfile::tempdir().unwrap();
+    let mut internet = Internet::create();
+    let sites = ["ana", "ben", "cleo", "dev"]
+        .map(|name| Site::new(root.path(), name, internet.machine(None)));
+    let (validators, users) = sites.split_at(3);
+    launch(validators, users);
+    let user = &users[0];
+    let count_transactions = || Chain::fetch(&user.api()).unwrap().places().len();
+
+    // Every node compiles the module before the measurement.
+    for host in validators {
+        let id = host.id().0;
+        user.run(&format!("{TOOLBOX} --verify always --host {id} -- true"));
+    }
+    pause(PAUSE);
+    let transactions_before = count_transactions();
+
+    let began = Stopwatch::start();
+    let id = user.run(&format!(
+        "{TOOLBOX} --remote --array 1-{PARTS} --detach -- true {{index}}"
+    ));
+    user.script(&format!("exec mesh30k task wait {id}"), TRANSFER_TIMEOUT);
+    let task = wait_for_settlement(user, &id);
+    let settled_s = began.elapsed().as_secs_f64();
+    let transactions = count_transactions() - transactions_before;
+
+    let done_ms = task["ended"].as_f64().unwrap() - task["created"].as_f64().unwrap();
+    println!(
+        "| {PARTS} paid parts, until done | {:.2} s |",
+        done_ms / 1e3
+    );
+    println!("| the same, until settled | {settled_s:.2} s |");
+    println!("| their transactions | {transactions} |");
+    print_command_times(user);
+
+    assert_eq!(task["bill"]["paid_parts"], PARTS, "{task}");
+    assert!(transactions <= TRANSACTIONS_MAX, "{transactions}");
+}
+
+/// Returns the status of a task once it is settled.
+fn wait_for_settlement(user: &Site, id: &str) -> Value {
+    wait_closely("the task is settled", COMMAND_TIMEOUT, || {
+        let shown = user.run(&format!("task show {id} --json"));
+        let task = serde_json::from_str::<Value>(&shown).unwrap()["task"].take();
+        if task["is_settled"] == true {
+            Ok(task)
+        } else {
+            Err(task.to_string())
+        }
+    })
 }
 
 /// Also prints the headline figures: what a user of a launched network waits for.

@@ -25,18 +25,6 @@ fn report(shell: &Shell, options: &str) -> Use {
     totals.report().total()
 }
 
-/// The guide waits for the credits of Alice's task, which arrive after an hour. A vote gives her
-/// some in seconds.
-fn import_credits_for_alice(shell: &Shell) {
-    let proposed =
-        shell.run_ok("gov propose import-credits 500ug alice --source test --key alice --json");
-    let proposed: serde_json::Value = serde_json::from_str(&proposed).unwrap();
-    shell.run_ok(&format!(
-        "gov vote {} yes --key alice",
-        proposed["created"][0].as_str().unwrap()
-    ));
-}
-
 #[test]
 fn carbon_guide_runs_and_reports_match_bills() {
     let home = tempfile::tempdir().unwrap();
@@ -47,7 +35,6 @@ fn carbon_guide_runs_and_reports_match_bills() {
             .run_ok("market carbon report")
             .contains("No paid tasks found")
     );
-    import_credits_for_alice(&shell);
     let said = guide::run_in(&shell, "docs/guides/carbon.md#Lower and report emissions");
     for words in [
         "region KE: 0 of 2 attestations",
@@ -125,10 +112,15 @@ fn carbon_guide_runs_and_reports_match_bills() {
 
 fn verified_task_earns_at_most_its_net_saving(shell: &Shell) {
     shell.run_ok("run builtin:toolbox --host 3 --verify always --key alice -- spin 100");
-    let tasks: Vec<TaskStatus> = serde_json::from_str(&shell.run_ok("task list --json")).unwrap();
-    let TaskStatus { id, bill, .. } = tasks.iter().max_by_key(|task| task.created).unwrap();
+    let newest = || {
+        let tasks: Vec<TaskStatus> =
+            serde_json::from_str(&shell.run_ok("task list --json")).unwrap();
+        tasks.into_iter().max_by_key(|task| task.created).unwrap()
+    };
+    // The report waits for the payment, which completes the bill.
+    let avoided_ug = report(shell, &format!("--task {}", newest().id.short())).avoided_ug();
+    let bill = newest().bill;
     assert!(bill.extra_carbon_ug > 0, "{bill:?}");
-    let avoided_ug = report(shell, &format!("--task {}", id.short())).avoided_ug();
     assert_eq!(
         avoided_ug,
         i128::from(bill.baseline_ug) - i128::from(bill.carbon_ug),

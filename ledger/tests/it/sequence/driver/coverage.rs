@@ -138,10 +138,6 @@ const fn private_only() -> ! {
     panic!("the driver's network is public and has no faucet; see `members::model`")
 }
 
-const fn no_seals() -> ! {
-    panic!("the driver seals no outputs; see `locked_payments`")
-}
-
 const fn of_effect(effect: &Effect) -> &'static str {
     match effect {
         Effect::Transferred(_) => "payment",
@@ -160,7 +156,6 @@ const fn of_effect(effect: &Effect) -> &'static str {
         Effect::ReadinessSignalled(_) | Effect::SeatGivenUp(_) => {
             panic!("the driver changes no seats; see `readiness`")
         }
-        Effect::KeysRevealed(_) => no_seals(),
         Effect::AgentsUpdated(_) => panic!("the driver attaches no agents; see `update_agents`"),
         Effect::Volunteered(_) | Effect::LostSectorReported(_) => {
             panic!("the driver changes no hubs; see `hubs`")
@@ -224,7 +219,6 @@ const fn of_event(event: &DueEvent) -> &'static str {
         DueEvent::DividendPaid { .. } => "due: dividend paid",
         DueEvent::DividendLapsed { .. } => "due: dividend lapsed",
         DueEvent::Unbonded { .. } => "due: unbonded",
-        DueEvent::LockedPaymentPaid { .. } | DueEvent::LockedPaymentRefunded { .. } => no_seals(),
         DueEvent::AwardPaid { .. } => "due: award paid",
         // This must never happen, so the label is deliberately missing from `ALL`.
         DueEvent::Failed { .. } => "due: failed",

@@ -203,13 +203,15 @@ impl Client {
         }
         // Some footprints cost more than the reserve.
         let tokens_max = if rng.random_ratio(1, 20) { 15_000 } else { 600 };
+        let part = rng.random_range(0..task.parts.max(1));
         let report = TaskReport {
             task: task.task,
-            part: rng.random_range(0..task.parts.max(1)),
+            part,
             module: task.module,
             input: Hash::ZERO,
             output: Hash::ZERO,
-            seal: None,
+            // The number of runs varies, because it must move no money.
+            runs: 1 + part % 3,
             exit_code: i32::from(rng.random_ratio(1, 20)),
             fuel: rng.random_range(0..30_000_000),
             tokens: rng.random_range(0..tokens_max),

@@ -128,7 +128,6 @@ impl Run {
             assert!(!funds.is_partial);
             deposits += funds.deposits_uftns.0;
             locked += funds.escrows_uftns.0
-                + funds.locked_payments_uftns.0
                 + funds.instalments_uftns.0
                 + funds.awards_uftns.0
                 + query::grant(&self.store, id).unwrap().0;

@@ -5,7 +5,7 @@ use std::fmt;
 use borsh::{BorshDeserialize, BorshSerialize};
 use mesh30k_arrival_core::event::{ConflictKind, EventId};
 use mesh30k_ledger::features::escrow::TaskReceipt;
-use mesh30k_ledger::types::{EscrowId, Hash};
+use mesh30k_ledger::types::Hash;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
@@ -48,7 +48,7 @@ pub enum Observation {
         found: Hash,
     },
     /// The agent's own host reported that the agent failed a task.
-    Failure { escrow: EscrowId },
+    Failure { task: Hash },
 }
 
 impl Observation {

@@ -83,7 +83,7 @@ fn repeated(module: Hash, expected: Hash) -> Observation {
         module,
         input: job("").hash(),
         output: WRONG,
-        seal: None,
+        runs: 1,
         exit_code: 0,
         fuel: 0,
         tokens: 0,

@@ -1,7 +1,7 @@
 //! Counts the tokens that this node has read, and decides when to pay their hosts.
 //!
 //! One payment covers all calls with one purpose to one agent, and runs in the background. It asks
-//! the host for a receipt, pays that with [`EscrowPayer::purchase`], and tells the host.
+//! the host for a receipt, pays that with a [`Payment`], and tells the host.
 
 use std::collections::BTreeMap;
 use std::mem::take;
@@ -12,18 +12,18 @@ use std::time::Duration;
 use mesh30k_backoff::Backoff;
 use mesh30k_ledger::features::escrow::{TaskReceipt, TaskReport};
 use mesh30k_ledger::features::market::Item;
-use mesh30k_ledger::operation::{EscrowOpen, MAX_INTENSITY_MG_PER_KWH};
+use mesh30k_ledger::operation::{EscrowOpen, EscrowRelease, MAX_INTENSITY_MG_PER_KWH, Operation};
 use mesh30k_ledger::query;
-use mesh30k_ledger::types::{NodeId, Purpose, Skill, TxId};
+use mesh30k_ledger::types::{EscrowId, NodeId, Purpose, Skill, TxId};
+use mesh30k_payments::Payment;
+use mesh30k_payments::payment::{Action, ESCROW_MS, Opening, Stage};
 use mesh30k_runtime::clock::monotonic;
 use mesh30k_runtime::private_file::FileError;
 use mesh30k_runtime::request::Request;
 use mesh30k_runtime::supervise::spawn;
-use mesh30k_tasks::engine::{Owner, drive};
+use mesh30k_tasks::engine::submit;
 use mesh30k_tasks::{Services, now};
 use mesh30k_tasks_core::models::{CREDIT_TOKENS, token_price};
-use mesh30k_tasks_core::payer::EscrowPayer;
-use mesh30k_tasks_core::record::Event;
 use mesh30k_types::failure::Failure;
 use parking_lot::Mutex;
 use tokio::sync::Notify;
@@ -42,9 +42,6 @@ pub(super) const PAYMENT_TOKENS: u64 = CREDIT_TOKENS as u64 / 2;
 const PAYMENT_DELAY: Duration = Duration::from_secs(2);
 /// Minimum pause between two payments to one agent, which limits the fees.
 const PAYMENT_PAUSE: Duration = Duration::from_millis(100);
-/// The ledger refunds an escrow after this long, if this node stops during a payment and does not
-/// come back.
-const ESCROW_MS: u64 = 600_000;
 /// This node stops trying to pay after this long. The host has written off the debt by then.
 const GIVE_UP_MS: u64 = 600_000;
 /// Delay before the host is asked again.
@@ -63,9 +60,8 @@ struct Debt {
     failure: Option<Failure>,
 }
 
-/// One payment, over all its tries.
-struct Payment<'a> {
-    debts: &'a Debts,
+/// The settlement of some tokens, over all its tries.
+struct Settlement {
     server: Server,
     purpose: Purpose,
     tokens_max: u64,
@@ -93,26 +89,34 @@ impl Debts {
         services: Arc<Services>,
         link: Arc<Link>,
         dir: &Path,
-    ) -> Result<Self, FileError> {
+    ) -> Result<Arc<Self>, FileError> {
         let (escrows, left) =
             Escrows::open(dir).map_err(|error| FileError::unwritten(dir, error))?;
-        for id in left {
-            let services = Arc::clone(&services);
-            let escrows = escrows.clone();
-            spawn("model-refund", async move {
-                services
-                    .shutdown
-                    .run_until_cancelled(drive(EscrowPayer::cancel(id, now()), &services, &escrows))
-                    .await
-            });
-        }
-        Ok(Self {
+        let debts = Arc::new(Self {
             services,
             link,
             escrows,
             owed: Mutex::default(),
             allowances: Mutex::default(),
-        })
+        });
+
+        for escrow in left {
+            let shutdown = debts.services.shutdown.clone();
+            let debts = Arc::clone(&debts);
+            let cancel = async move {
+                let payment = Payment::cancel(Failure::unavailable("the node has restarted"));
+                let stage = Stage::Signed(Opening {
+                    escrow,
+                    signed_at: now(),
+                });
+                debts.drive(payment, stage, None).await.is_ok()
+            };
+            spawn(
+                "model-refund",
+                shutdown.run_until_cancelled_owned(Box::pin(cancel)),
+            );
+        }
+        Ok(debts)
     }
 
     /// Records tokens that this node has read.
@@ -210,8 +214,7 @@ impl Debts {
         if tokens_max == 0 {
             return 0;
         }
-        let mut payment = Payment {
-            debts: self,
+        let mut payment = Settlement {
             server,
             purpose,
             tokens_max,
@@ -229,7 +232,7 @@ impl Debts {
                 self.services.metrics.count_drops("model_payments", 1);
                 break;
             }
-            payment.on_wait(error);
+            self.with(server, |debt| debt.failure = Some(error));
             // The host must not be able to shorten the pause after a try that has cost fees.
             sleep(RETRY.delay(if take(&mut payment.has_used_ledger) {
                 retries
@@ -244,20 +247,28 @@ impl Debts {
     }
 
     /// Pays one receipt. If it is for fewer tokens than were read, the host has forgotten the rest.
-    async fn pay(&self, payment: &mut Payment<'_>) -> Result<(), Failure> {
+    async fn pay(&self, payment: &mut Settlement) -> Result<(), Failure> {
         let server @ Server { host, terms, .. } = payment.server;
         let tokens_max = payment.tokens_max;
         let release = match payment.release {
             Some(release) => release,
             None => match self.ask(host, GetReceipt { terms, tokens_max }).await? {
                 Some(receipt) if self.is_payable(server, &receipt, tokens_max) => {
-                    let purchase = EscrowPayer::purchase(
-                        self.escrow_for(server, payment.purpose, &receipt)?,
-                        &receipt,
-                    );
+                    let open = self.escrow_for(server, payment.purpose, &receipt)?;
+                    let release = EscrowRelease {
+                        escrow: EscrowId::ZERO,
+                        receipt: *receipt,
+                        deficit_ug: 0,
+                        extra_ug: 0,
+                    };
                     payment.has_used_ledger = true;
                     payment.billed_tokens = receipt.report.tokens;
-                    drive(purchase, &self.services, payment).await?
+                    let paid = self.drive(Payment::new(open, release), Stage::New, Some(server));
+                    // After a month, the host has forgotten the debt.
+                    let Some(release) = Box::pin(paid).await? else {
+                        return Ok(());
+                    };
+                    release
                 }
                 None => return Ok(()),
                 _ => return Err(LinkError::malformed().into()),
@@ -266,6 +277,70 @@ impl Debts {
         payment.release = Some(release);
         self.ask(host, Paid { terms, release }).await?;
         Ok(())
+    }
+
+    /// Runs a payment to its end, and returns its release.
+    ///
+    /// Debts live in memory, so a restart never repeats a payment, and its stage needs no sync.
+    async fn drive(
+        &self,
+        mut payment: Payment,
+        mut stage: Stage,
+        server: Option<Server>,
+    ) -> Result<Option<TxId>, Failure> {
+        loop {
+            let action = payment.step(stage, &*self.services);
+            match action {
+                Action::Submit(operation) => {
+                    let is_opening = matches!(*operation, Operation::EscrowOpen(_));
+                    let payee =
+                        server.filter(|_| matches!(*operation, Operation::EscrowRelease(_)));
+                    let on_signed = |tx| {
+                        if is_opening {
+                            self.forget_escrow(stage);
+                            stage = Stage::Signed(Opening {
+                                escrow: tx,
+                                signed_at: now(),
+                            });
+                            self.escrows.add(&tx)?;
+                        } else if let Some(payee) = payee {
+                            self.announce(payee, tx);
+                        }
+                        Ok(())
+                    };
+                    payment.on_answer(submit(&self.services, *operation, on_signed).await);
+                }
+                Action::Commit(opening) => {
+                    stage = Stage::Opened(opening);
+                    payment.on_committed(Ok(()));
+                }
+                Action::Wait { delay_ms, cause } => {
+                    tracing::debug!(%cause, delay_ms, "a payment backs off");
+                    if let Some(server) = server {
+                        self.with(server, |debt| debt.failure = Some(cause));
+                    }
+                    sleep(Duration::from_millis(delay_ms)).await;
+                }
+                Action::Finish(paid) => {
+                    self.forget_escrow(stage);
+                    return paid.map(|paid| paid.release);
+                }
+            }
+        }
+    }
+
+    fn forget_escrow(&self, stage: Stage) {
+        if let Stage::Signed(opening) | Stage::Opened(opening) = stage {
+            self.escrows.remove(&opening.escrow);
+        }
+    }
+
+    /// Names a release before it is sent, so that the host credits it even if this node crashes.
+    fn announce(&self, Server { host, terms, .. }: Server, release: TxId) {
+        let link = Arc::clone(&self.link);
+        spawn("model-paid", async move {
+            link.send(host, Paid { terms, release }).await
+        });
     }
 
     /// Sends a request about a payment. A refusal says nothing about the call that waits for the
@@ -293,6 +368,7 @@ impl Debts {
         } = receipt.report;
         (part, module, fuel, host, agent)
             == (0, Skill::Infer.module(), 0, server.host, server.terms.agent)
+            && receipt.report.runs == 1
             && (1..=tokens_max).contains(&tokens)
             && price == token_price(tokens, server.terms.rate)
             && receipt.report.intensity_mg_per_kwh.unwrap_or(0) <= MAX_INTENSITY_MG_PER_KWH
@@ -340,28 +416,5 @@ impl Debts {
             .lock()
             .get_mut(&(server.host, server.terms))
             .map(act)
-    }
-}
-
-impl Owner for Payment<'_> {
-    fn write_ahead(&self, event: Event) -> Result<(), Failure> {
-        if let Event::ReleaseSigned { tx: release, .. } = event {
-            // The host then credits the payment even if this node crashes before it can report it.
-            let link = Arc::clone(&self.debts.link);
-            let Server { host, terms, .. } = self.server;
-            spawn("model-paid", async move {
-                link.send(host, Paid { terms, release }).await
-            });
-        }
-        self.debts.escrows.write_ahead(event)
-    }
-
-    fn on_event(&self, event: Event) {
-        self.debts.escrows.on_event(event);
-    }
-
-    fn on_wait(&self, cause: Failure) {
-        self.debts
-            .with(self.server, |debt| debt.failure = Some(cause));
     }
 }

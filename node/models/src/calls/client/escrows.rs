@@ -10,9 +10,6 @@ use std::os::unix::fs::{DirBuilderExt as _, OpenOptionsExt as _};
 use std::path::{Path, PathBuf};
 
 use mesh30k_ledger::types::EscrowId;
-use mesh30k_tasks::engine::Owner;
-use mesh30k_tasks_core::record::Event;
-use mesh30k_types::failure::Failure;
 
 /// The directory of the escrows that may hold money.
 #[derive(Clone)]
@@ -34,24 +31,17 @@ impl Escrows {
         }
         Ok((Self(dir.to_owned()), left))
     }
-}
 
-impl Owner for Escrows {
-    fn write_ahead(&self, event: Event) -> Result<(), Failure> {
-        if let Event::EscrowSigned { id, .. } = event {
-            File::options()
-                .write(true)
-                .create(true)
-                .truncate(true)
-                .mode(0o600)
-                .open(self.0.join(id.to_string()))?;
-        }
-        Ok(())
+    /// Remembers an escrow whose opening was signed.
+    pub(super) fn add(&self, id: &EscrowId) -> io::Result<()> {
+        let mut options = File::options();
+        options.write(true).create(true).truncate(true).mode(0o600);
+        options.open(self.0.join(id.to_string())).map(drop)
     }
 
-    fn on_event(&self, event: Event) {
-        if let Event::EscrowClosed { id } = event
-            && let Err(error) = fs::remove_file(self.0.join(id.to_string()))
+    /// Forgets an escrow that holds no money, and never will.
+    pub(super) fn remove(&self, id: &EscrowId) {
+        if let Err(error) = fs::remove_file(self.0.join(id.to_string()))
             && error.kind() != ErrorKind::NotFound
         {
             tracing::warn!(%id, %error, "cannot remove the file of a closed escrow");
@@ -61,8 +51,7 @@ impl Owner for Escrows {
 
 #[cfg(test)]
 mod tests {
-    use mesh30k_ledger::types::{Hash, Uftns};
-    use mesh30k_tasks_core::funds::EscrowSize;
+    use mesh30k_ledger::types::Hash;
 
     use super::*;
 
@@ -70,24 +59,13 @@ mod tests {
     fn restart_finds_the_escrows_that_were_signed_and_not_closed() {
         let dir = tempfile::tempdir().unwrap();
         let (escrows, _) = Escrows::open(dir.path()).unwrap();
-        let size = EscrowSize {
-            amount: Uftns(1),
-            reserve: Uftns(0),
-            slots: 1,
-        };
         let [closed, open] = [1, 2].map(|byte| Hash([byte; 32]));
-        escrows
-            .write_ahead(Event::EscrowSigned { id: closed, size })
-            .unwrap();
-        escrows
-            .write_ahead(Event::EscrowSigned { id: open, size })
-            .unwrap();
-        escrows.on_event(Event::EscrowClosed { id: closed });
+        escrows.add(&closed).unwrap();
+        escrows.add(&open).unwrap();
+        escrows.remove(&closed);
         assert_eq!(Escrows::open(dir.path()).unwrap().1, [open]);
 
         dir.close().unwrap();
-        escrows
-            .write_ahead(Event::EscrowSigned { id: open, size })
-            .unwrap_err();
+        escrows.add(&open).unwrap_err();
     }
 }

@@ -128,7 +128,7 @@ impl Models {
         Ok(Self(Arc::new(Shared {
             directory: Arc::new(Directory::new(Arc::clone(&context), Arc::clone(&link))),
             descriptions: Descriptions::new(Arc::clone(&link)),
-            debts: Arc::new(debts),
+            debts,
             catalog,
             context,
             link,

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use mesh30k_ledger::features::escrow::{EnergyMethod, TaskReceipt, TaskReport};
 use mesh30k_ledger::types::{AccountId, Hash, Skill, TimeMs, TxId};
+use mesh30k_payments::is_for_tokens;
 use mesh30k_runtime::clock::monotonic;
 use mesh30k_sandbox::energy::Energy;
 use mesh30k_tasks_core::models::{Tab, token_price};
@@ -28,16 +29,14 @@ pub(super) struct HostTab {
     wall_us: u64,
     /// The energy of the tokens that are owed.
     energy_mj: u64,
+    /// The tokens that wait because the account has no credit. They are billed before their delivery.
+    pub(super) advance_tokens: u32,
 }
 
 impl HostTab {
     /// Runs `charge`, and adds the energy of the tokens that it has charged for a model with this
     /// many `parameters`.
-    pub(super) fn charge<T>(
-        &mut self,
-        parameters: Option<u64>,
-        charge: impl FnOnce(&mut Tab) -> T,
-    ) -> T {
+    fn charge<T>(&mut self, parameters: Option<u64>, charge: impl FnOnce(&mut Tab) -> T) -> T {
         let owed = self.tab.owed();
         // A debt that was written off takes its energy with it.
         let energy_mj = if owed == 0 { 0 } else { self.energy_mj };
@@ -59,13 +58,15 @@ impl Tabs {
     pub(super) fn of(&mut self, account: AccountId, terms: Terms, now: TimeMs) -> &mut HostTab {
         if self.0.len() >= TABS_MAX && !self.0.contains_key(&(account, terms)) {
             self.0.values_mut().for_each(|it| it.tab.expire(now));
-            self.0.retain(|_, it| it.tab.owed() > 0);
+            self.0
+                .retain(|_, it| it.tab.owed() > 0 || it.tab.prepaid() > 0);
         }
         let new = || HostTab {
             tab: Tab::default(),
             task: random_id(),
             wall_us: 0,
             energy_mj: 0,
+            advance_tokens: 0,
         };
         let it = self.0.entry((account, terms)).or_insert_with(new);
         it.tab.expire(now);
@@ -74,6 +75,34 @@ impl Tabs {
 }
 
 impl ModelHost {
+    /// Returns how many more tokens an account may get before it pays.
+    pub(super) fn affordable_tokens(&self, account: AccountId, terms: Terms, it: &HostTab) -> u32 {
+        let credit = self.tasks.with_credit(|credit| credit.available(&account));
+        let on_credit = credit.0.saturating_mul(1_000).checked_div(terms.rate.0);
+        let tokens = on_credit
+            .unwrap_or(u64::MAX)
+            .saturating_add(it.tab.prepaid());
+        u32::try_from(tokens).unwrap_or(u32::MAX)
+    }
+
+    /// Like [`HostTab::charge`], but the new debt also takes the account's credit.
+    pub(super) fn charge<T>(
+        &self,
+        (account, terms): (AccountId, Terms),
+        it: &mut HostTab,
+        parameters: Option<u64>,
+        charge: impl FnOnce(&mut Tab) -> T,
+    ) -> T {
+        let owed = token_price(it.tab.owed(), terms.rate);
+        let result = it.charge(parameters, charge);
+        let added = token_price(it.tab.owed(), terms.rate).saturating_sub(owed);
+        if !added.is_zero() {
+            self.tasks
+                .with_credit(|credit| credit.charge(account, added, monotonic()));
+        }
+        result
+    }
+
     /// Records the time of a finished call for the next receipt.
     pub(super) fn record_time(&self, account: AccountId, terms: Terms, wall_us: u64) {
         let mut state = self.state();
@@ -81,7 +110,8 @@ impl ModelHost {
         it.wall_us = it.wall_us.saturating_add(wall_us);
     }
 
-    /// Signs a receipt for at most `tokens_max` of the tokens that `account` owes, if it owes any.
+    /// Signs a receipt for at most `tokens_max` of the tokens that `account` owes, or else must
+    /// pay in advance.
     pub(super) fn bill(
         &self,
         account: AccountId,
@@ -89,7 +119,11 @@ impl ModelHost {
         tokens_max: u64,
     ) -> Result<Option<Box<TaskReceipt>>, Failure> {
         let report = self.state().tabs.0.get(&(account, terms)).map(|it| {
-            let tokens = it.tab.owed().min(tokens_max);
+            let due = match it.tab.owed() {
+                0 => u64::from(it.advance_tokens).saturating_sub(it.tab.prepaid()),
+                owed => owed,
+            };
+            let tokens = due.min(tokens_max);
             TaskReport {
                 task: it.task,
                 part: 0,
@@ -97,7 +131,7 @@ impl ModelHost {
                 // One receipt covers many calls, and must not reveal their content.
                 input: Hash::ZERO,
                 output: Hash::ZERO,
-                seal: None,
+                runs: 1,
                 exit_code: 0,
                 fuel: 0,
                 tokens,
@@ -125,19 +159,21 @@ impl ModelHost {
         terms: Terms,
         release: TxId,
     ) -> Result<(), Failure> {
-        let report = self.tasks.payment(account, release).await?.receipt.report;
-        if let Some(it) = self
-            .state()
-            .tabs
-            .0
-            .get_mut(&(account, terms))
-            .filter(|it| it.task == report.task)
-        {
+        let (income, report) = self.tasks.income(account, release).await?;
+        let mut state = self.state();
+        let tab = state.tabs.0.get_mut(&(account, terms));
+        if let Some(it) = tab.filter(|it| it.task == report.task && is_for_tokens(&report)) {
+            let in_advance = report.tokens.saturating_sub(it.tab.owed());
+            let prepaid = token_price(in_advance, terms.rate);
+            self.tasks
+                .with_credit(|credit| credit.on_paid(income, prepaid, monotonic()));
+
             it.tab.pay(report.tokens);
             it.task = random_id();
             it.wall_us = it.wall_us.saturating_sub(report.wall_us);
             it.energy_mj = it.energy_mj.saturating_sub(report.energy_mj);
         }
+        drop(state);
         self.payments.send_replace(());
         Ok(())
     }

@@ -17,6 +17,7 @@ use mesh30k_ledger::codec::encode;
 use mesh30k_ledger::features::topology::NodeRecord;
 use mesh30k_ledger::types::{AgentId, NodeId, Skill, SpanMs};
 use mesh30k_p2p::{Inbound, Inbox};
+use mesh30k_payments::UnpaidTime;
 use mesh30k_runtime::access;
 use mesh30k_runtime::clock::monotonic;
 use mesh30k_runtime::inbound::decode;
@@ -26,7 +27,6 @@ use mesh30k_sandbox::StartGate;
 use mesh30k_tasks::Services;
 use mesh30k_tasks::engine::{Access, AgentAccess, Context, Executor, Host, NewJob};
 use mesh30k_tasks_core::attached::Usage;
-use mesh30k_tasks_core::credit::Credit;
 use mesh30k_tasks_core::models::{Load, ModelInfo, Upload, large_request_bytes};
 use mesh30k_types::agent_name::AgentName;
 use mesh30k_types::failure::Failure;
@@ -58,7 +58,7 @@ const ANSWERS_BYTES_MAX: usize = 1 << 30;
 pub(crate) struct ModelHost {
     services: Arc<Services>,
     executor: Arc<Executor>,
-    /// Signs receipts.
+    /// Signs receipts, and keeps the credit of each account.
     tasks: Arc<Host>,
     catalog: Arc<Catalog>,
     state: Mutex<State>,
@@ -72,7 +72,7 @@ struct State {
     tabs: Tabs,
     agents: BTreeMap<AgentId, Agent>,
     /// The time spent on answers that their requesters did not take.
-    credit: Credit,
+    unpaid_time: UnpaidTime,
 }
 
 /// What the host tracks for an agent that has had a call.
@@ -269,7 +269,7 @@ impl ModelHost {
         let mut state = self.state();
         let is_own = from.id == self.services.me();
         state.check_room(from.id, id, upload.total_bytes(), is_own)?;
-        if let wait_ms @ 1.. = state.credit.wait_ms(&from.account, monotonic()) {
+        if let wait_ms @ 1.. = state.unpaid_time.wait_ms(&from.account, monotonic()) {
             return Err(Failure::busy(format!(
                 "account {} has left too many answers unread; try again in {}",
                 from.account,
@@ -369,11 +369,7 @@ impl ModelHost {
         let mut payments = self.payments.subscribe();
         let deadline = Instant::now() + HOLD;
         loop {
-            if let Some(batch) = self
-                .state()
-                .read(from, read, Instant::now() >= deadline)
-                .ok_or_else(gone)?
-            {
+            if let Some(batch) = self.try_read(from, read, Instant::now() >= deadline)? {
                 return Ok(batch);
             }
             let changed = async {
@@ -386,6 +382,41 @@ impl ModelHost {
         }
     }
 
+    /// Returns the next batch and charges it, or `None` if the read should wait.
+    fn try_read(
+        &self,
+        from: NodeId,
+        mut read: Read,
+        is_timed_out: bool,
+    ) -> Result<Option<Batch>, Failure> {
+        let state = &mut *self.state();
+        let now = monotonic();
+        let call = state.calls.get_mut(&(from, read.id)).ok_or_else(gone)?;
+        let Call { account, terms, .. } = *call;
+        let tab = state.tabs.of(account, terms, now);
+
+        // The account's credit limits the answer like the requester's own limit does.
+        let affordable = self.affordable_tokens(account, terms, tab);
+        let delivered = call.outbox.delivered().completion_tokens;
+        let requested = read.tokens_max.saturating_sub(delivered);
+        read.tokens_max = read.tokens_max.min(delivered.saturating_add(affordable));
+        let batch = self.charge((account, terms), tab, call.consumption.parameters, |tab| {
+            call.read(read, tab, is_timed_out, now)
+        });
+
+        let is_held = call.outbox.delivered().completion_tokens == delivered;
+        let wanted = call.outbox.waiting_tokens().min(requested);
+        tab.advance_tokens = if is_held && wanted > affordable {
+            wanted
+        } else {
+            0
+        };
+        Ok(batch.map(|batch| Batch {
+            load: state.load(terms.agent, from),
+            ..batch
+        }))
+    }
+
     /// Forgets a call, which stops its generation. Returns its final charge.
     fn close(&self, key: (NodeId, CallId), is_abandoned: bool) -> (Usage, Consumption) {
         let state = &mut *self.state();
@@ -394,11 +425,14 @@ impl ModelHost {
             return Default::default();
         };
         let tab = state.tabs.of(call.account, call.terms, now);
-        let (usage, unpaid_ms) = tab.charge(call.consumption.parameters, |tab| {
-            call.close(tab, is_abandoned, now)
-        });
+        let (usage, unpaid_ms) = self.charge(
+            (call.account, call.terms),
+            tab,
+            call.consumption.parameters,
+            |tab| call.close(tab, is_abandoned, now),
+        );
         if unpaid_ms > 0 && !call.terms.rate.is_zero() && self.services.kind().is_work_paid() {
-            state.credit.on_unpaid(call.account, unpaid_ms, now);
+            state.unpaid_time.on_unpaid(call.account, unpaid_ms, now);
         }
         (usage, call.consumption)
     }
@@ -472,21 +506,6 @@ impl State {
         }
         check("this node", ANSWERS_BYTES_MAX / 4, &is_same)?;
         check("all nodes", ANSWERS_BYTES_MAX, &|_| true)
-    }
-
-    /// Returns `None` if the call is unknown, and `Some(None)` if the read should wait.
-    fn read(&mut self, from: NodeId, read: Read, is_timed_out: bool) -> Option<Option<Batch>> {
-        let call = self.calls.get_mut(&(from, read.id))?;
-        let now = monotonic();
-        let tab = self.tabs.of(call.account, call.terms, now);
-        let agent = call.terms.agent;
-        let batch = tab.charge(call.consumption.parameters, |tab| {
-            call.read(read, tab, is_timed_out, now)
-        });
-        Some(batch.map(|batch| Batch {
-            load: self.load(agent, from),
-            ..batch
-        }))
     }
 
     fn load(&self, agent: AgentId, requester: NodeId) -> Load {

@@ -95,7 +95,7 @@ impl Context {
             .unwrap_or_else(|| Err(ToolError::new("the client cancelled the call")))
     }
 
-    /// Cancels a task, and returns when its money is refunded or after 20 s.
+    /// Cancels a task, and returns when its results are paid or after 20 s.
     pub(super) async fn cancel(&self, id: Hash) -> Result<TaskStatus, ToolError> {
         self.node.call(routes::CANCEL_TASK.at(&id)).await
     }

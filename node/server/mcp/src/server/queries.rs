@@ -140,7 +140,6 @@ impl Tool for Balance {
             "account": account,
             "balance_uftns": row.balance_uftns,
             "staked_uftns": row.staked_uftns,
-            "locked_earnings_uftns": row.locked_earnings_uftns,
             "funds": funds,
         }))
     }

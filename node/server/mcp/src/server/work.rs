@@ -169,7 +169,7 @@ impl Tool for Save {
     }
 }
 
-/// Stop a task that is still `working`. The money that it has not spent is refunded. Free.
+/// Stop a task that is still `working`. Only the results that it already has are paid. Free.
 #[derive(Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub(super) struct Cancel {

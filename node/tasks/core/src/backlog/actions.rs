@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use mesh30k_ledger::types::TimeMs;
 
 use super::window::Head;
-use super::{Action, Backlog, Class, Demand, Hosts, REFRESH_MS, Reservation, Turn};
+use super::{Action, Backlog, Class, Demand, HostLoad, Hosts, REFRESH_MS, Reservation, Turn};
 use crate::schedule::CandidateId;
 
 /// Maximum number of tasks that the backlog has started and that have not ended, and of the paid
@@ -51,6 +51,9 @@ impl Backlog {
                     .iter()
                     .filter_map(|head| self.survey_if_due(*head, now)),
             );
+            if let Some(&oldest) = window.first() {
+                actions.extend(self.reserve_ahead(oldest));
+            }
             match self.next_turn(&window, now) {
                 Some(((_, class), Turn::Probe { .. })) if !self.may_probe(class) => {
                     self.park(class, now)
@@ -112,6 +115,38 @@ impl Backlog {
             class,
             sequence,
             is_quick: !is_routine,
+        })
+    }
+
+    /// Assumes the grant of a lone task's best host, if that has just reported to be idle.
+    fn reserve_ahead(&mut self, (sequence, class): Head) -> Option<Action> {
+        let hosts = self.classes.get(&class)?.hosts.as_ref()?;
+        self.lone_task.take_if(|lone| *lone == sequence)?;
+        let Hosts::Free {
+            ranked,
+            load: HostLoad::Idle,
+        } = hosts
+        else {
+            return None;
+        };
+        let on = *ranked.first()?;
+
+        // This node's own grant costs no round trip, and an agent's load may be from an old
+        // heartbeat.
+        if on.host == class.demand.person.node || class.demand.is_call {
+            return None;
+        }
+        let admitted = self.probations.admitted((sequence, class), ranked);
+        if admitted.first() != Some(&on) {
+            return None;
+        }
+
+        let reservation = self.add_reservation(class, on);
+        self.on_granted(reservation);
+        Some(Action::ReserveAhead {
+            reservation,
+            on,
+            sequence,
         })
     }
 
@@ -235,22 +270,27 @@ impl Backlog {
             if self.reservations.contains_key(&(demand, on)) || starting.count() >= STARTING_MAX {
                 continue;
             }
-            let id = self.next_reservation;
-            self.next_reservation = id.wrapping_add(1);
-            self.reservations.insert(
-                (demand, on),
-                Reservation {
-                    id,
-                    class,
-                    is_granted: false,
-                },
-            );
             actions.push(Action::Reserve {
-                reservation: id,
+                reservation: self.add_reservation(class, on),
                 on,
                 sequence,
             });
         }
+    }
+
+    /// Records a new reservation, and returns its id.
+    fn add_reservation(&mut self, class: Class, on: CandidateId) -> u64 {
+        let id = self.next_reservation;
+        self.next_reservation = id.wrapping_add(1);
+        self.reservations.insert(
+            (class.demand, on),
+            Reservation {
+                id,
+                class,
+                is_granted: false,
+            },
+        );
+        id
     }
 
     /// Returns the hosts on which each demand should queue, with the oldest class that can run
@@ -266,10 +306,13 @@ impl Backlog {
                 .classes
                 .get(&class)
                 .and_then(|state| state.hosts.as_ref());
-            let Some(Hosts::Free { ranked, has_room }) = hosts else {
+            let Some(Hosts::Free { ranked, load }) = hosts else {
                 continue;
             };
-            let head_start_ms = if *has_room { HEAD_START_MS } else { 0 };
+            let head_start_ms = match load {
+                HostLoad::Idle | HostLoad::HasRoom => HEAD_START_MS,
+                HostLoad::Full => 0,
+            };
             let head_start_end = *self
                 .head_starts
                 .entry(class.demand)

@@ -35,16 +35,36 @@ pub struct Class {
 /// Where the tasks of a class can run.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Hosts {
-    /// All hosts work for free. `ranked` begins with the best, and `has_room` says whether that
-    /// reported a free slot.
+    /// All hosts work for free. `ranked` begins with the best, and `load` is what that reported.
     Free {
         ranked: Vec<CandidateId>,
-        has_room: bool,
+        load: HostLoad,
     },
     /// A host may have to be paid.
     Paid,
     /// No host takes the tasks now. If `is_final` is set, waiting will not help.
     None { is_final: bool },
+}
+
+/// How busy a host was when it was surveyed.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum HostLoad {
+    /// All slots were free.
+    Idle,
+    /// A slot seemed free, but the host may hold it for a large job that waits.
+    HasRoom,
+    Full,
+}
+
+impl HostLoad {
+    fn of(scheduler: &Scheduler, on: CandidateId) -> Self {
+        let candidate = scheduler.candidates().iter().find(|it| it.id == on);
+        match candidate {
+            _ if scheduler.free_slots(on) == 0 => Self::Full,
+            Some(Candidate { queued: 0, .. }) => Self::Idle,
+            _ => Self::HasRoom,
+        }
+    }
 }
 
 impl Class {
@@ -152,7 +172,7 @@ impl Hosts {
         let others = ready.into_iter().filter(|on| *on != best);
         Self::Free {
             ranked: [best].into_iter().chain(others).collect(),
-            has_room: scheduler.free_slots(best) > 0,
+            load: HostLoad::of(&scheduler, best),
         }
     }
 }

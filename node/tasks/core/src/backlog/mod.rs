@@ -6,6 +6,8 @@
 //! - A [`Demand`] is a person and the resources that one part needs. It has at most one
 //!   *reservation* in the queue of each suitable host. When a host grants it, the oldest task that
 //!   can run on that host starts there.
+//! - A *lone* task, which arrives while no other waits or starts, does not wait for the grant of an
+//!   idle host. Its order follows the reservation at once, which saves a round trip.
 //! - A [`Class`] is a demand and a program. Its tasks can use the same hosts, so they share one
 //!   survey. A class is first in, first out. A task with several parts holds back its class until
 //!   its last part is placed.
@@ -32,7 +34,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use mesh30k_ledger::types::TimeMs;
 
-pub use self::class::{Class, Demand, Hosts};
+pub use self::class::{Class, Demand, HostLoad, Hosts};
 pub use self::occupancy::{Occupancy, QueueFull, TaskKind, Weight};
 use self::probations::Probations;
 use self::window::ReadyClasses;
@@ -61,7 +63,8 @@ pub struct Entry {
 /// Why a task may start.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Turn {
-    /// The host holds resources for one part. The task takes over the reservation.
+    /// The host holds resources for one part, or will after [`Action::ReserveAhead`]. The task
+    /// takes over the reservation.
     Granted { on: CandidateId, reservation: u64 },
     /// A driver for paid work is free.
     Paid,
@@ -87,6 +90,13 @@ pub enum Action {
         on: CandidateId,
         sequence: u64,
     },
+    /// Send a reservation once, ahead of the order of the task `sequence`, which starts next. The
+    /// answer does not matter: without a grant, the order waits in the host's queue.
+    ReserveAhead {
+        reservation: u64,
+        on: CandidateId,
+        sequence: u64,
+    },
     /// Give up a reservation, whether or not it was granted.
     Release { reservation: u64, on: CandidateId },
     /// Start a task's driver. Then call [`Backlog::on_running`], [`Backlog::on_placed`] and
@@ -107,6 +117,8 @@ pub struct Backlog {
     parked: BTreeSet<(TimeMs, Class)>,
     reservations: BTreeMap<(Demand, CandidateId), Reservation>,
     next_reservation: u64,
+    /// The lone task, until its first survey has answered or another task arrives.
+    lone_task: Option<u64>,
     /// When each demand in the window stops waiting for its best host alone.
     head_starts: BTreeMap<Demand, TimeMs>,
     drivers: BTreeMap<u64, (Class, Turn)>,
@@ -160,6 +172,7 @@ impl Backlog {
             ..
         } = entry;
         self.on_ended(sequence);
+        self.lone_task = (self.is_quiet() && !self.contains(class)).then_some(sequence);
         self.entries.insert(sequence, (entry, now));
         self.deadlines
             .extend(deadline.map(|deadline| (deadline, sequence)));
@@ -194,6 +207,7 @@ impl Backlog {
         let Some((entry, _)) = self.entries.remove(&sequence) else {
             return;
         };
+        self.lone_task = None;
         if let Some(deadline) = entry.deadline {
             self.deadlines.remove(&(deadline, sequence));
         }
@@ -311,6 +325,11 @@ impl Backlog {
                 .and_modify(|count| *count = count.saturating_sub(1));
             self.paid_drivers.retain(|_, count| *count > 0);
         }
+    }
+
+    /// Returns whether no task waits or starts. A survey may miss the load of such tasks.
+    fn is_quiet(&self) -> bool {
+        self.entries.is_empty() && self.reservations.is_empty() && self.starting.is_empty()
     }
 
     fn join(&mut self, class: Class, now: TimeMs) {

@@ -44,7 +44,14 @@ fn host(node: u64) -> CandidateId {
 fn busy(nodes: &[u64]) -> Hosts {
     Hosts::Free {
         ranked: nodes.iter().copied().map(host).collect(),
-        has_room: false,
+        load: HostLoad::Full,
+    }
+}
+
+fn idle(nodes: &[u64]) -> Hosts {
+    Hosts::Free {
+        ranked: nodes.iter().copied().map(host).collect(),
+        load: HostLoad::Idle,
     }
 }
 
@@ -93,6 +100,9 @@ impl Requester {
                         self.backlog.on_survey(class, (self.hosts)(class), self.now);
                     }
                     Action::Reserve {
+                        reservation, on, ..
+                    }
+                    | Action::ReserveAhead {
                         reservation, on, ..
                     } => assert_eq!(self.reserved.insert(reservation, on), None),
                     Action::Release { reservation, on } => {
@@ -160,12 +170,66 @@ fn waiting_costs_nothing_per_task() {
 fn best_host_with_room_is_asked_first() {
     let mut requester = Requester::new(equal(1), |_| Hosts::Free {
         ranked: vec![host(2), host(1)],
-        has_room: true,
+        load: HostLoad::HasRoom,
     });
     assert_eq!(requester.reserved.values().collect::<Vec<_>>(), [&host(2)]);
     requester.advance(HEAD_START_MS);
     requester.grant(1);
     assert!(requester.order() == [0] && requester.reserved.is_empty());
+}
+
+#[test]
+fn lone_task_starts_on_an_idle_host_after_one_round_trip() {
+    let mut backlog = Backlog::default();
+    let now = TimeMs(0);
+    backlog.push(entry(7, class(0, 0)), now);
+    assert!(matches!(backlog.poll(now)[..], [Action::Survey { .. }]));
+
+    backlog.on_survey(class(0, 0), idle(&[2, 3]), now);
+    let on = host(2);
+    assert_eq!(
+        backlog.poll(now),
+        [
+            Action::ReserveAhead {
+                reservation: 0,
+                on,
+                sequence: 7
+            },
+            Action::Start {
+                sequence: 7,
+                turn: Turn::Granted { on, reservation: 0 }
+            }
+        ]
+    );
+}
+
+#[test]
+fn task_is_lone_only_if_no_other_waits_or_starts() {
+    let mut requester = Requester::new(equal(2), |_| idle(&[2]));
+    assert!(requester.started.is_empty());
+    requester.grant(2);
+    assert_eq!(requester.order(), [0]);
+    requester.grant(2);
+
+    let now = requester.now;
+    requester.backlog.push(entry(2, class(1, 0)), now);
+    requester.advance(0);
+    assert_eq!(requester.order(), [0, 1]);
+    requester.grant(2);
+
+    (0..3).for_each(|sequence| requester.backlog.on_running(sequence));
+    requester.backlog.push(entry(3, class(0, 0)), now);
+    requester.advance(0);
+    assert_eq!(requester.order(), [0, 1, 2, 3]);
+}
+
+#[test]
+fn lone_task_waits_for_the_grant_of_its_own_node_or_an_agent() {
+    let mut call = class(0, 0);
+    call.demand.is_call = true;
+    let own = Requester::new(equal(1), |_| idle(&[1, 2]));
+    let agent = Requester::new([entry(0, call)], |_| idle(&[2]));
+    assert!(own.started.is_empty() && agent.started.is_empty());
 }
 
 #[test]
@@ -202,7 +266,7 @@ fn own_agent_is_asked_first_while_it_has_room() {
             hosts,
             Hosts::Free {
                 ranked,
-                has_room: true
+                load: HostLoad::Idle
             }
         );
     }
@@ -444,6 +508,7 @@ proptest! {
         let mut requester = Requester::new([], |of| match of.program.0[0] {
             0 => Hosts::Paid,
             1 | 2 => Hosts::None { is_final: false },
+            3 => idle(&[0, 1]),
             _ => busy(&[0, 1]),
         });
         let mut expected = BTreeMap::new();

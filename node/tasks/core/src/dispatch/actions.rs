@@ -2,20 +2,20 @@
 
 use mesh30k_ledger::types::TimeMs;
 
-use super::{Action, Attempt, Dispatcher, Role};
+use super::{Action, Assignment, Dispatcher, Role};
 use crate::recent_failures::RecentFailures;
 use crate::record::TaskRecord;
 use crate::run::Phase;
 use crate::schedule::{Candidate, CandidateId, Placement};
+use crate::spec::Program;
 
-/// Maximum number of parts that are placed or being paid, on a public network and in a private
-/// mesh.
+/// Maximum number of parts that are placed, on a public network and in a private mesh.
 const ACTIVE_MAX: usize = 256;
 const PRIVATE_ACTIVE_MAX: usize = 8_192;
 /// Maximum number of waiting parts that are considered when the first ones cannot be placed.
 pub(super) const LOOKAHEAD: usize = 16;
 /// After a restart, a part waits this long for its host. It waits longer if a second run may do
-/// harm.
+/// harm, or if the first is paid.
 const RETURN_MS: u64 = 5_000;
 pub(super) const UNREPEATABLE_RETURN_MS: u64 = 60_000;
 /// A part is not moved before it has waited for this long, because the move itself takes time.
@@ -37,7 +37,7 @@ impl Dispatcher<'_> {
             resumed.or_else(|| self.next_group_action(record, recent, now))?
         } else {
             resumed
-                .or_else(|| self.return_to_host(recent, now))
+                .or_else(|| self.return_to_host(record, recent, now))
                 .or_else(|| self.use_grant(record, now))
                 .or_else(|| self.give_up_review(now))
                 .or_else(|| self.finish_move(record, now))
@@ -73,17 +73,18 @@ impl Dispatcher<'_> {
     fn on_started(&mut self, part: u32, candidate: &Candidate, role: Role, now: TimeMs) {
         let on = candidate.id;
         self.returning.remove(&(part, on));
-        let is_free = self.is_free(candidate);
+        let is_call = matches!(self.submission.spec.program, Program::Agent(_));
+        let can_move = !is_call || self.is_free(candidate);
         let was_granted = self.grant.take() == Some(on);
         let was_moved = self.moving.remove(&part).is_some();
-        let attempt = Attempt {
+        let attempt = Assignment {
             started: now,
             phase: Phase::Sent,
             phase_since: now,
             frozen_since: None,
             running_ms: 0,
             role,
-            is_free,
+            can_move,
             was_moved,
             was_granted,
         };
@@ -104,22 +105,33 @@ impl Dispatcher<'_> {
 
     /// Any other part goes back to its host once that makes an offer. The host may have finished it
     /// in the meantime.
-    fn return_to_host(&self, recent: &RecentFailures, now: TimeMs) -> Option<(u32, Action)> {
-        let wait_ms = if self.submission.spec.program.is_idempotent() {
-            RETURN_MS
-        } else {
-            UNREPEATABLE_RETURN_MS
-        };
-        let is_late = !self.is_survey_partial() && now.since_ms(self.started) > wait_ms;
+    fn return_to_host(
+        &self,
+        record: &TaskRecord,
+        recent: &RecentFailures,
+        now: TimeMs,
+    ) -> Option<(u32, Action)> {
         self.returning
             .iter()
             .find_map(|(part, on)| match self.placement_on(*part, *on, now) {
                 Some(placement) => Some((*part, Action::Start(placement))),
-                None if is_late => self
+                None if self.is_late(record, *part, *on, now) => self
                     .choose(*part, 0, |_| true, recent, now)
                     .map(|_| (*part, Action::Abandon(*on))),
                 None => None,
             })
+    }
+
+    /// Returns whether a part has waited long enough for the host of its run from before a restart.
+    fn is_late(&self, record: &TaskRecord, part: u32, on: CandidateId, now: TimeMs) -> bool {
+        let run = record.run_on(part, on);
+        let is_charged = run.is_some_and(|run| record.charged_price(on.host, run.id).is_some());
+        let wait_ms = if self.submission.spec.program.is_idempotent() && !is_charged {
+            RETURN_MS
+        } else {
+            UNREPEATABLE_RETURN_MS
+        };
+        !self.is_survey_partial() && now.since_ms(self.started) > wait_ms
     }
 
     fn finish_move(&self, record: &TaskRecord, now: TimeMs) -> Option<(u32, Action)> {
@@ -141,7 +153,7 @@ impl Dispatcher<'_> {
         } else {
             ACTIVE_MAX
         };
-        if self.attempts.len().saturating_add(self.paying.len()) >= active_max {
+        if self.attempts.len() >= active_max {
             return None;
         }
         let backlog = record
@@ -182,7 +194,7 @@ impl Dispatcher<'_> {
     fn should_move(
         &self,
         part: u32,
-        attempt: &Attempt,
+        attempt: &Assignment,
         (from, to): (CandidateId, CandidateId),
         now: TimeMs,
     ) -> bool {
@@ -253,7 +265,7 @@ impl Dispatcher<'_> {
         })
     }
 
-    fn movable(&self) -> impl Iterator<Item = (u32, CandidateId, &Attempt)> {
+    fn movable(&self) -> impl Iterator<Item = (u32, CandidateId, &Assignment)> {
         let may_repeat = !self.submission.spec.options.at_most_once;
         let attempts = self
             .attempts
@@ -261,7 +273,7 @@ impl Dispatcher<'_> {
             .map(|((part, on), attempt)| (*part, *on, attempt));
         attempts.filter(move |(part, _, attempt)| {
             may_repeat
-                && attempt.is_free
+                && attempt.can_move
                 && attempt.role != Role::Stopped
                 && self.has_single_attempt(*part)
         })
@@ -269,9 +281,7 @@ impl Dispatcher<'_> {
 
     /// Attempts on silent hosts do not count.
     fn has_single_attempt(&self, part: u32) -> bool {
-        self.heard_count(part) == 1
-            && !self.moving.contains_key(&part)
-            && !self.paying.contains(&part)
+        self.heard_count(part) == 1 && !self.moving.contains_key(&part)
     }
 
     pub(super) fn choose(

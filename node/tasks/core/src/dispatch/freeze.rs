@@ -3,12 +3,12 @@
 use mesh30k_ledger::types::TimeMs;
 use mesh30k_types::failure::Failure;
 
-use super::{Attempt, Dispatcher, Progress};
+use super::{Assignment, Dispatcher, Progress};
 use crate::record::TaskRecord;
 use crate::schedule::CandidateId;
 use crate::stall::Stalls;
 
-impl Attempt {
+impl Assignment {
     pub(super) const fn is_frozen(&self) -> bool {
         self.frozen_since.is_some()
     }
@@ -61,7 +61,7 @@ impl Dispatcher<'_> {
             return self
                 .attempt_freeze
                 .as_ref()
-                .filter(|_| self.attempts.values().all(Attempt::is_frozen));
+                .filter(|_| self.attempts.values().all(Assignment::is_frozen));
         }
         let freeze = self.coverage.as_ref()?.freeze.as_ref()?;
         let has_host = match record.waiting().first() {

@@ -96,12 +96,11 @@ pub struct Dispatcher<'a> {
     is_yielding: bool,
     /// The host that holds resources for the first part, until that is placed.
     grant: Option<CandidateId>,
-    attempts: BTreeMap<(u32, CandidateId), Attempt>,
+    attempts: BTreeMap<(u32, CandidateId), Assignment>,
     /// The freeze that was last seen to cover an attempt.
     attempt_freeze: Option<Failure>,
     /// The most parts that each candidate has had since the last survey.
     peaks: BTreeMap<CandidateId, u32>,
-    paying: BTreeSet<u32>,
     /// The parts whose failed result is held back for a second opinion, with its host and time.
     doubted: BTreeMap<u32, (CandidateId, TimeMs)>,
     /// The runs that were placed before a restart, and are not followed yet.
@@ -116,8 +115,9 @@ pub struct Dispatcher<'a> {
     busy_since: Option<TimeMs>,
 }
 
+/// What scheduling must know about one of the driver's attempts.
 #[derive(Clone, Copy, Debug)]
-struct Attempt {
+struct Assignment {
     started: TimeMs,
     phase: Phase,
     phase_since: TimeMs,
@@ -125,7 +125,8 @@ struct Attempt {
     /// For how long the run has run, as far as its host has been heard.
     running_ms: u64,
     role: Role,
-    is_free: bool,
+    /// False for a paid call, which its host does not queue.
+    can_move: bool,
     was_moved: bool,
     was_granted: bool,
 }
@@ -151,11 +152,7 @@ impl<'a> Dispatcher<'a> {
     ) -> Self {
         let options = &submission.spec.options;
         let placed = record.placed_runs().map(|run| (run.id.part, run.on));
-        let has_batches = match submission.spec.program {
-            Program::Native(_) => true,
-            Program::Wasm(_) => !kind.is_work_paid(),
-            Program::Agent(_) => false,
-        };
+        let has_batches = !matches!(submission.spec.program, Program::Agent(_));
         Self {
             submission,
             kind,
@@ -174,7 +171,6 @@ impl<'a> Dispatcher<'a> {
             attempts: BTreeMap::new(),
             attempt_freeze: None,
             peaks: BTreeMap::new(),
-            paying: BTreeSet::new(),
             doubted: BTreeMap::new(),
             returning: placed
                 .filter(|(_, on)| on.host != submission.requester)
@@ -233,22 +229,7 @@ impl<'a> Dispatcher<'a> {
         }
     }
 
-    /// Records that a part is being paid, so that it is not placed again.
-    pub fn on_paying(&mut self, part: u32) {
-        self.paying.insert(part);
-    }
-
-    /// Records that a part's payment has ended, with or without a result.
-    pub fn on_payment_ended(&mut self, part: u32) {
-        self.paying.remove(&part);
-    }
-
-    /// Returns the parts that are being paid.
-    pub const fn paying(&self) -> &BTreeSet<u32> {
-        &self.paying
-    }
-
-    /// Returns whether a run on this candidate needs no escrow.
+    /// Returns whether a run on this candidate needs no payment.
     pub fn is_free(&self, candidate: &Candidate) -> bool {
         self.submission.is_free_on(candidate, self.kind)
     }
@@ -279,14 +260,14 @@ impl<'a> Dispatcher<'a> {
             .waiting()
             .iter()
             .copied()
-            .filter(|part| self.attempt_count(*part) == 0 && !self.paying.contains(part))
+            .filter(|part| self.attempt_count(*part) == 0)
     }
 
     fn attempt_count(&self, part: u32) -> usize {
         self.attempts_of(part).count()
     }
 
-    fn attempts_of(&self, part: u32) -> impl Iterator<Item = (CandidateId, &Attempt)> {
+    fn attempts_of(&self, part: u32) -> impl Iterator<Item = (CandidateId, &Assignment)> {
         let attempts = self
             .attempts
             .range(first_of(part)..)

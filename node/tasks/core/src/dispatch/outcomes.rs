@@ -32,12 +32,11 @@ impl Dispatcher<'_> {
             .map_or(0, |attempt| attempt.unfrozen_ms(now))
     }
 
-    /// Judges a result. `exit` is `None` while the output is encrypted. The times are those of
-    /// [`crate::schedule::Scheduler::on_result`].
+    /// Judges a result. The times are those of [`crate::schedule::Scheduler::on_result`].
     pub fn on_result(
         &mut self,
         (part, on): (u32, CandidateId),
-        exit: Option<&Exit>,
+        exit: &Exit,
         (run_ms, total_ms): (u64, u64),
         recent: &mut RecentFailures,
         now: TimeMs,
@@ -46,7 +45,7 @@ impl Dispatcher<'_> {
         self.busy_since = None;
         self.stalls.on_result(on);
         self.moving.remove(&part);
-        let may_be_fault_of_host = exit.is_some_and(|exit| self.may_be_fault_of_host(exit));
+        let may_be_fault_of_host = self.may_be_fault_of_host(exit);
         if may_be_fault_of_host && self.awaits_older_run(part, now) {
             self.doubted.entry(part).or_insert((on, now));
             return Verdict::Doubted;
@@ -77,6 +76,7 @@ impl Dispatcher<'_> {
                 total_ms
             };
             self.scheduler.on_result(on, believed_ms, total_ms);
+            self.scheduler.on_reported(on, run_ms.min(total_ms));
         }
         self.on_part_ended(part);
         Verdict::Final

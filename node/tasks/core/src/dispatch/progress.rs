@@ -50,11 +50,10 @@ impl Dispatcher<'_> {
         let (Some(coverage), Some(part)) = (&self.coverage, record.waiting().first()) else {
             return Progress::Working;
         };
-        if !self.paying.is_empty()
-            || self
-                .attempts
-                .values()
-                .any(|attempt| now.since_ms(attempt.started) > QUIET_MS)
+        if self
+            .attempts
+            .values()
+            .any(|attempt| now.since_ms(attempt.started) > QUIET_MS)
         {
             self.progressed = now;
             self.busy_since = None;

@@ -4,7 +4,7 @@
 use mesh30k_ledger::types::TimeMs;
 
 use super::actions::LOOKAHEAD;
-use super::{Action, Attempt, Dispatcher, Role};
+use super::{Action, Assignment, Dispatcher, Role};
 use crate::recent_failures::RecentFailures;
 use crate::run::Phase;
 use crate::spec::Program;
@@ -24,7 +24,6 @@ impl Dispatcher<'_> {
                     .attempts_of(*part)
                     .all(|(_, other)| other.phase == Phase::Silent && !other.is_frozen())
                 && !self.moving.contains_key(part)
-                && !self.paying.contains(part)
         });
         silent.take(LOOKAHEAD).find_map(|(&(part, _), _)| {
             if self.doubted.contains_key(&part) {
@@ -50,7 +49,7 @@ impl Dispatcher<'_> {
 
     /// Of two runs of a part whose hosts both answer, ends the one that has run for less time.
     pub(super) fn stop_younger_run(&self) -> Option<(u32, Action)> {
-        let is_rival = |it: &Attempt| {
+        let is_rival = |it: &Assignment| {
             it.role == Role::Sole && matches!(it.phase, Phase::Queued | Phase::Running)
         };
         let rivals = || {
@@ -62,7 +61,7 @@ impl Dispatcher<'_> {
             .zip(rivals().skip(1))
             .find(|(((part, _), _), ((next, _), _))| part == next)?;
         // If neither has started, the one that was ordered first keeps its place in the queue.
-        let progress = |it: &Attempt| {
+        let progress = |it: &Assignment| {
             (
                 it.phase == Phase::Running,
                 it.running_ms,
@@ -80,7 +79,7 @@ impl Dispatcher<'_> {
     /// Returns whether the failure of a second run must not end the part yet. The second host may
     /// simply lack something, so the first run gets as much time again as it has run.
     pub(super) fn awaits_older_run(&self, part: u32, now: TimeMs) -> bool {
-        let is_awaited = |attempt: &Attempt| match attempt.phase {
+        let is_awaited = |attempt: &Assignment| match attempt.phase {
             Phase::Silent => now.since_ms(attempt.phase_since) < attempt.running_ms,
             Phase::Sent | Phase::Queued => false,
             Phase::Running

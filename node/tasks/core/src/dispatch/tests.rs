@@ -131,13 +131,10 @@ impl<'a> Pool<'a> {
         let attempt = (part, self.hosts[host].id);
         let mut recent = RecentFailures::default();
         let exit = Exit::Code(code);
-        if self.dispatcher.on_result(
-            attempt,
-            Some(&exit),
-            times_ms,
-            &mut recent,
-            TimeMs(self.now_ms),
-        ) == Verdict::Final
+        if self
+            .dispatcher
+            .on_result(attempt, &exit, times_ms, &mut recent, TimeMs(self.now_ms))
+            == Verdict::Final
         {
             self.finish(part, code);
         }
@@ -223,13 +220,9 @@ fn only_a_default_memory_limit_gets_a_second_opinion() {
         let mut pool = Pool::new(&task, &[1, 1]);
         let mut recent = RecentFailures::default();
         let exit = Exit::OutOfMemory { limit_bytes: 1 };
-        let verdict = pool.dispatcher.on_result(
-            (0, host(0, 1).id),
-            Some(&exit),
-            (1, 1),
-            &mut recent,
-            TimeMs(1),
-        );
+        let verdict =
+            pool.dispatcher
+                .on_result((0, host(0, 1).id), &exit, (1, 1), &mut recent, TimeMs(1));
         assert_eq!(verdict, expected);
     }
 }
@@ -409,8 +402,20 @@ fn only_a_private_mesh_believes_a_reported_run_time() {
         let mut dispatcher = Dispatcher::new(&task, &record, kind, TimeMs(0));
         dispatcher.on_survey(vec![boaster, faster], Coverage::default());
         let mut recent = RecentFailures::default();
-        dispatcher.on_result((0, boaster.id), None, (1, 10_000), &mut recent, TimeMs(0));
-        dispatcher.on_result((1, faster.id), None, (1_000, 1_000), &mut recent, TimeMs(0));
+        dispatcher.on_result(
+            (0, boaster.id),
+            &Exit::Code(0),
+            (1, 10_000),
+            &mut recent,
+            TimeMs(0),
+        );
+        dispatcher.on_result(
+            (1, faster.id),
+            &Exit::Code(0),
+            (1_000, 1_000),
+            &mut recent,
+            TimeMs(0),
+        );
         let chosen = dispatcher
             .scheduler
             .choose(0, 0, |_| true, TimeMs(0))

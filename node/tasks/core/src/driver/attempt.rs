@@ -1,193 +1,453 @@
-//! An attempt to get a part's result from one candidate: how it is described, observed, steered and
-//! ended.
+//! The state of one attempt, and its first half: from its inputs to its order, and following the
+//! run until its host has a result.
 
-use mesh30k_ledger::types::{AgentId, Hash, TimeMs};
-use mesh30k_types::agent_name::AgentName;
-use mesh30k_types::checkpoint::Checkpoint;
+use std::sync::Arc;
+
+use mesh30k_ledger::types::{NodeId, SpanMs, TimeMs};
 use mesh30k_types::failure::Failure;
-use mesh30k_types::output::Exit;
 
-use crate::order::{AgentCall, Quote, RunId, Signed, Work};
-use crate::record::{Accepted, FreeOrder, Submission};
-use crate::run::{CallError, Phase};
-use crate::schedule::{Candidate, CandidateId};
-use crate::spec::Program;
-use crate::status::PartResult;
+use super::budget::{Need, Reservation};
+use super::checkpoints::Copying;
+use super::collect::{Obtained, Verification};
+use super::{AttemptError, AttemptId, AttemptSpec, Driver, Effects};
+use crate::group::PartStart;
+use crate::order::Work;
+use crate::record::{Event, LiveRuns};
+use crate::run::{CallError, Delivery, Outcome, Phase, Plan, RunCommand, Started, View};
+use crate::run_energy::RunEnergy;
+use crate::safeguard::Safeguard;
+use crate::status::Stage;
 
-/// A part, and the candidate that attempts it.
-pub type AttemptId = (u32, CandidateId);
-
-/// A candidate with what is needed to send it an order.
-#[derive(Clone, Copy, Debug)]
-pub struct Target {
-    pub candidate: Candidate,
-    /// The agent that does the work. `None` only on a requester's own node that hosts no agents.
-    pub agent: Option<AgentId>,
-    /// The name of an attached agent.
-    pub name: Option<AgentName>,
-    pub quote: Option<Signed<Quote>>,
-    /// The version of the native command or of the agent's program.
-    pub fingerprint: Option<Hash>,
+/// An attempt to get a part's result from one candidate.
+pub(super) struct Attempt<E: Effects> {
+    pub(super) spec: AttemptSpec,
+    pub(super) state: State,
+    pub(super) wish: Wish,
+    /// `None` until they are loaded.
+    pub(super) inputs: Option<E::Inputs>,
+    /// `None` for a free run, and while a paid one waits for funds.
+    pub(super) reservation: Option<Reservation>,
+    /// False until the run's link has it.
+    pub(super) is_ordered: bool,
+    pub(super) seen: Observation,
+    pub(super) copying: Copying,
+    /// The host's latest delivery, once the run has ended.
+    pub(super) delivery: Option<Arc<Delivery<E::Source>>>,
+    pub(super) verification: Verification<E::Output>,
+    /// Why the output could not be stored, and how often in a row.
+    pub(super) obstacle: Option<(Failure, u32)>,
+    /// The placement of a repeated at-most-once call, until it starts. Such a call cannot queue, so
+    /// its refusals would grow the journal. It is never resumed, so it is the only run that may
+    /// start before it is logged.
+    pub(super) unlogged: Option<Event>,
 }
 
-/// What an attempt must do.
-#[derive(Clone, Debug)]
-pub struct AttemptSpec {
-    pub id: RunId,
-    pub work: Work,
-    /// The checkpoint from which a new run continues.
-    pub resume: Option<Checkpoint>,
-    pub target: Target,
-    /// The most fuel that a part of this task has used so far.
-    pub fuel_seen: u64,
-    /// True if no other candidate can run the part.
-    pub is_last_host: bool,
-    pub is_free: bool,
-    /// Set if the host may have this run already, for example from before a restart of this node.
-    pub ordered_at: Option<TimeMs>,
-    /// True if the part has tried this candidate before.
-    pub is_repeating: bool,
-}
-
-/// What an attempt has last heard about its run.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Observation {
-    pub phase: Phase,
-    /// For how long the run has run, as far as its host has been heard.
-    pub running_ms: u64,
-    /// True if the run has been seen to start, whatever its phase is now.
-    pub has_started: bool,
-}
-
-/// The ways to end an attempt early.
+/// What an attempt waits for. The module's documentation has a diagram.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Interruption {
+pub(super) enum State {
+    Preparing,
+    /// The first order or a paused job needs a share of the task's budget.
+    Funding(Need),
+    /// The order must not be sent before the journal's sync with this number.
+    Syncing(u64),
+    /// The run is on its host.
+    Following,
+    /// The run has ended, and this node copies its last checkpoint.
+    Copying,
+    Verifying,
+    /// The host wants to be paid first.
+    Withheld {
+        since: TimeMs,
+    },
+    /// The result was paid at `paid`, and its host is reminded of that at `remind_at`.
+    Prepaid {
+        paid: TimeMs,
+        remind_at: TimeMs,
+    },
+    /// A prepaid result has not come, so this node runs the job itself.
+    Recomputing,
+    Fetching,
+    /// The host is asked for its delivery again at this time.
+    BackingOff(TimeMs),
+    /// The outcome is in the driver's queue.
+    Ended,
+}
+
+/// What the driver wants of a run.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Wish {
+    Finish,
     /// End the run unless its program has started.
     Withdraw,
     /// Send SIGTERM to a native program, and collect its files.
     Stop,
-    /// Release the run, and end with [`AttemptError::Aborted`].
-    Abort,
 }
 
-/// What a successful attempt produced. Dropping `F` or `P` releases the run on its host.
-pub enum Obtained<F, P> {
-    Free(Box<PartResult>, F),
-    Payable(Box<Accepted>, P),
+/// What the host has reported about a run.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct Observation {
+    phase: Phase,
+    /// For how long the run had run, and when that was.
+    ran_ms: u64,
+    at: TimeMs,
+    /// True if the run has been seen to start, whatever its phase is now.
+    pub(super) has_started: bool,
+    pub(super) energy: RunEnergy,
 }
 
-/// The reason why an attempt ended without a result.
-#[derive(Debug)]
-pub enum AttemptError {
-    Call(CallError),
-    /// The part has no slot in an escrow.
-    Funding(Failure),
-    /// The receipt was false.
-    Lie,
-    /// The run had not started, and never will.
-    Withdrawn,
-    /// The driver no longer wanted the run.
-    Aborted,
-    /// The task is ending, and the result cannot be collected now. It stays on the host, for a
-    /// retry of the task.
-    Detached,
-    /// The task cannot continue on any host.
-    Fatal(Failure),
-}
-
-impl Target {
-    /// Returns the target of a free run that was placed before a restart.
-    pub(super) const fn resumed(
-        on: CandidateId,
-        FreeOrder {
-            agent,
-            name,
-            fingerprint,
-        }: FreeOrder,
-    ) -> Self {
+impl<E: Effects> Attempt<E> {
+    pub(super) fn new(spec: AttemptSpec, unlogged: Option<Event>) -> Self {
         Self {
-            candidate: Candidate::without_offer(on),
-            agent,
-            name,
-            quote: None,
-            fingerprint,
+            spec,
+            state: State::Preparing,
+            wish: Wish::Finish,
+            inputs: None,
+            reservation: None,
+            is_ordered: false,
+            seen: Observation::default(),
+            copying: Copying::default(),
+            delivery: None,
+            verification: Verification::Undecided,
+            obstacle: None,
+            unlogged,
         }
     }
 
-    /// Returns what this target would run for a part, without secrets.
-    pub fn work(&self, submission: &Submission, part: u32) -> Option<Work> {
-        let part = submission.spec.parts.get(part as usize)?;
-        Some(match &submission.spec.program {
-            Program::Wasm(program) => Work::Job(program.job(part)),
-            Program::Native(program) => Work::Native(program.job(part)),
-            Program::Agent(_) => {
-                let skill = submission.agents?.skill?;
-                Work::Call(AgentCall {
-                    agent: self.agent?,
-                    name: self.name?,
-                    skill,
-                    input: part.stdin,
-                })
-            }
-        })
-    }
-}
-
-impl AttemptSpec {
-    /// Returns whether the placement must be on disk before the order is sent, so that this node
-    /// finds the run again even after a power loss. An at-most-once part has a record of its own
-    /// for that.
-    pub const fn needs_synced_placement(&self, submission: &Submission) -> bool {
-        let spec = &submission.spec;
-        let outlives_node = self.is_free && !self.target.candidate.is_local;
-        let must_not_repeat =
-            spec.options.is_group() || outlives_node && !spec.program.is_idempotent();
-        must_not_repeat && self.ordered_at.is_none() && !spec.options.at_most_once
+    pub(super) const fn phase(&self) -> Phase {
+        match self.state {
+            State::Verifying | State::Recomputing => Phase::Verifying,
+            _ => self.seen.phase,
+        }
     }
 
-    /// Returns when the run was ordered, if it must only be followed. A paid run may start again on
-    /// a host that has lost it, unless it is part of a group.
-    pub fn followed_since(&self, submission: &Submission) -> Option<TimeMs> {
-        self.ordered_at
-            .filter(|_| self.is_free || submission.spec.options.is_group())
-    }
-}
-
-impl<F, P> Obtained<F, P> {
-    /// Returns how the program ended, unless its output is still encrypted.
-    pub(super) fn exit(&self) -> Option<&Exit> {
-        if let Self::Free(result, _) = self {
-            Some(&result.exit)
+    /// Returns for how long the run has run, as far as its host has been heard.
+    pub(super) fn running_ms(&self, now: TimeMs) -> u64 {
+        let Observation {
+            phase, ran_ms, at, ..
+        } = self.seen;
+        if phase == Phase::Running {
+            ran_ms.saturating_add(now.since_ms(at))
         } else {
-            None
+            ran_ms
         }
     }
 
-    pub(super) fn fuel_and_wall_us(&self) -> (u64, u64) {
-        match self {
-            Self::Free(result, _) => result.run.map_or((0, 0), |run| (run.fuel, run.wall_us)),
-            Self::Payable(execution, _) => (
-                execution.receipt.report.fuel,
-                execution.receipt.report.wall_us,
-            ),
+    /// Returns the energy that the run has used until `now`.
+    pub(super) fn energy(&self, now: TimeMs) -> RunEnergy {
+        let mut energy = self.seen.energy;
+        if self.seen.phase == Phase::Running {
+            energy.on_running(now);
         }
-    }
-}
-
-impl AttemptError {
-    /// Returns whether an at-most-once call has certainly not started. Other refusals can also
-    /// interrupt a call.
-    pub(super) const fn has_not_started(&self) -> bool {
-        match self {
-            Self::Funding(_) => true,
-            Self::Call(CallError::Refused(failure)) => failure.code.has_not_started(),
-            _ => false,
-        }
+        energy
     }
 }
 
-impl<E: Into<CallError>> From<E> for AttemptError {
-    fn from(error: E) -> Self {
-        Self::Call(error.into())
+impl<E: Effects> Driver<'_, E> {
+    /// Returns the runs of the task's attempts, for its progress.
+    pub fn live_runs(&self) -> LiveRuns {
+        let now = self.effects.now();
+        let mut live = LiveRuns::default();
+        for ((part, on), attempt) in &self.attempts {
+            let status = attempt.phase().status();
+            live.add(*part, on.host, status, attempt.running_ms(now));
+        }
+        live
+    }
+
+    /// Returns whether a program has started in any attempt.
+    pub fn has_started(&self) -> bool {
+        let mut attempts = self.attempts.values();
+        attempts.any(|attempt| attempt.phase().has_started())
+    }
+
+    pub(super) fn on_prepared(&mut self, id: AttemptId, inputs: Result<E::Inputs, AttemptError>) {
+        let Some(attempt) = self.attempts.get_mut(&id) else {
+            return;
+        };
+        match inputs {
+            Ok(inputs) => attempt.inputs = Some(inputs),
+            Err(error) => return self.end_attempt(id, Err(error)),
+        }
+
+        if attempt.spec.is_free {
+            self.on_funded(id);
+        } else {
+            attempt.state =
+                State::Funding(Need::first(&attempt.spec, self.submission, self.fuel_seen));
+        }
+    }
+
+    /// Sends the attempt's first order or its new price limit, or first records what the order needs.
+    pub(super) fn on_funded(&mut self, id: AttemptId) {
+        let Some(attempt) = self.attempts.get_mut(&id) else {
+            return;
+        };
+        if attempt.is_ordered {
+            return self.renew(id);
+        }
+
+        let is_at_most_once = self.submission.spec.options.at_most_once;
+        if is_at_most_once {
+            self.effects.mark_sent(id.0);
+        }
+        if is_at_most_once || attempt.spec.needs_synced_placement(self.submission) {
+            attempt.state = State::Syncing(self.journal_syncs.request());
+        } else {
+            self.order(id);
+        }
+    }
+
+    /// Sends the orders that have waited for the journal's sync with this number.
+    pub(super) fn on_placements_synced(&mut self, sync: u64, synced: &Result<(), Failure>) {
+        for id in
+            self.attempts_in(|state| matches!(state, State::Syncing(needed) if needed <= sync))
+        {
+            let Err(cause) = synced else {
+                self.order(id);
+                continue;
+            };
+            let reason = format!("not ordered, because the requester's disk fails: {cause}");
+            let error = if self.submission.spec.options.at_most_once {
+                self.effects.mark_refused(id.0, cause);
+                AttemptError::Fatal(Failure::internal(reason))
+            } else {
+                Failure::unavailable(reason).into()
+            };
+            self.end_attempt(id, Err(error));
+        }
+    }
+
+    /// Asks the host for the run again, with the price limit that the attempt has now.
+    pub(super) fn renew(&mut self, id: AttemptId) {
+        if let Some(plan) = self.plan(id) {
+            self.set_state(id, State::Following);
+            self.command(id, RunCommand::Renew(plan));
+        }
+    }
+
+    /// Tells the host that the driver no longer wants the run to finish.
+    pub(super) fn wish(&mut self, id: AttemptId, wish: Wish) {
+        let Some(attempt) = self.attempts.get_mut(&id) else {
+            return;
+        };
+        if attempt.wish == Wish::Stop {
+            return;
+        }
+
+        attempt.wish = wish;
+        match (wish, attempt.state) {
+            (Wish::Stop, State::BackingOff(_)) => self.leave_uncollected(id),
+            (Wish::Stop, _) => self.command(id, RunCommand::Stop),
+            (Wish::Withdraw, _) => self.command(id, RunCommand::Withdraw),
+            (Wish::Finish, _) => {}
+        }
+    }
+
+    /// Reads what the link knows about an attempt's run, and acts on it.
+    pub(super) fn follow(&mut self, id: AttemptId) {
+        let Some(attempt) = self.attempts.get(&id).filter(|attempt| {
+            matches!(
+                attempt.state,
+                State::Following | State::Withheld { .. } | State::Prepaid { .. }
+            )
+        }) else {
+            return;
+        };
+        let is_stopping = attempt.wish == Wish::Stop;
+        let Some(view) = self.effects.view(id.1.host, attempt.spec.id) else {
+            return;
+        };
+
+        self.observe(id, &view);
+        match view.outcome {
+            None => {}
+            Some(Outcome::NeedsFunds(least)) => self.raise_limit(id, least),
+            Some(Outcome::Withheld(delivery) | Outcome::Finished(delivery)) => {
+                self.on_delivery(id, delivery);
+            }
+            Some(Outcome::Withdrawn) => self.end_attempt(id, Err(AttemptError::Withdrawn)),
+            Some(Outcome::Failed(CallError::Unreachable(_))) if is_stopping => {
+                self.end_attempt(id, Err(AttemptError::Detached));
+            }
+            Some(Outcome::Failed(error)) => self.on_run_failed(id, error),
+        }
+    }
+
+    /// Queues an attempt's outcome, and lets go of its run unless that has a result to keep.
+    pub(super) fn end_attempt(
+        &mut self,
+        id: AttemptId,
+        outcome: Result<Obtained<E::Output>, AttemptError>,
+    ) {
+        if self.state_of(id).is_none_or(|state| state == State::Ended) {
+            return;
+        }
+        self.effects.cancel(id);
+        match &outcome {
+            Ok(_) => {}
+            Err(AttemptError::Detached) => self.command(id, RunCommand::Detach),
+            // The host may come back with the result that it was paid for.
+            Err(AttemptError::Call(CallError::Unreachable(_))) if self.is_charged(id) => {
+                self.command(id, RunCommand::Forget);
+            }
+            Err(_) => self.command(id, RunCommand::Release),
+        }
+
+        self.set_state(id, State::Ended);
+        self.outcomes.push_back((id, outcome));
+    }
+
+    /// Passes a command to the link, unless the run was never ordered or is let go already.
+    pub(super) fn command(&mut self, id: AttemptId, command: RunCommand) {
+        let attempt = self.attempts.get(&id);
+        if let Some(attempt) = attempt.filter(|it| it.is_ordered && it.state != State::Ended) {
+            self.effects.command(id.1.host, attempt.spec.id, command);
+        }
+    }
+
+    pub(super) fn state_of(&self, id: AttemptId) -> Option<State> {
+        self.attempts.get(&id).map(|attempt| attempt.state)
+    }
+
+    pub(super) fn set_state(&mut self, id: AttemptId, state: State) {
+        if let Some(attempt) = self.attempts.get_mut(&id) {
+            attempt.state = state;
+        }
+    }
+
+    pub(super) fn attempts_in(&self, is_selected: impl Fn(State) -> bool) -> Vec<AttemptId> {
+        let selected = self.attempts.iter().filter(|(_, it)| is_selected(it.state));
+        selected.map(|(id, _)| *id).collect()
+    }
+
+    /// A repeated order enters the timeline only when its run starts, so that refusals do not fill
+    /// it.
+    pub(super) fn on_started(&mut self, id: AttemptId) {
+        let Some(attempt) = self.attempts.get_mut(&id) else {
+            return;
+        };
+        attempt.seen.energy.on_running(self.effects.now());
+        let was_seen = std::mem::replace(&mut attempt.seen.has_started, true);
+        if was_seen || !attempt.spec.is_repeating {
+            return;
+        }
+
+        if let Some(placed) = attempt.unlogged.take() {
+            self.effects.log(placed);
+        }
+        let from = attempt.spec.resume.map_or_else(String::new, |checkpoint| {
+            format!(
+                "from its checkpoint after {}, ",
+                SpanMs(checkpoint.progress_ms)
+            )
+        });
+        let detail = format!("{from}on node {} again", id.1.host);
+        self.effects.note(id.0, Stage::Placed, detail);
+    }
+
+    fn order(&mut self, id: AttemptId) {
+        let plan = self.plan(id);
+        let Some((attempt, plan)) = self.attempts.get_mut(&id).zip(plan) else {
+            return;
+        };
+        let Some(inputs) = &mut attempt.inputs else {
+            return;
+        };
+        let ordered_at = attempt.spec.followed_since(self.submission);
+        let age_ms = ordered_at
+            .filter(|_| Safeguard::FollowAfterRestart.is_on())
+            .map(|at| self.effects.system_time().since_ms(at));
+        self.effects.order(&attempt.spec, inputs, plan, age_ms);
+        attempt.is_ordered = true;
+        attempt.state = State::Following;
+
+        // The driver may have changed its mind, or chosen a start time, before the order.
+        let wish = std::mem::replace(&mut attempt.wish, Wish::Finish);
+        self.wish(id, wish);
+        self.send_start_time(id);
+    }
+
+    fn plan(&self, id: AttemptId) -> Option<Plan> {
+        let Attempt {
+            spec, reservation, ..
+        } = self.attempts.get(&id)?;
+        Some(Plan::new(
+            self.submission,
+            &spec.work,
+            (&spec.target.candidate, spec.target.agent),
+            reservation.map(|reservation| reservation.limit),
+            self.kind,
+            spec.is_last_host,
+        ))
+    }
+
+    fn observe(&mut self, id: AttemptId, view: &View<Arc<Delivery<E::Source>>>) {
+        let now = self.effects.now();
+        let Some(attempt) = self.attempts.get_mut(&id) else {
+            return;
+        };
+        attempt.seen = Observation {
+            phase: view.phase,
+            ran_ms: if Safeguard::AgeSinceStart.is_on() {
+                view.running_ms
+            } else {
+                0
+            },
+            at: now,
+            energy: attempt.energy(now),
+            ..attempt.seen
+        };
+        attempt.copying.offered = view.checkpoint_version;
+        if view.phase.has_started() {
+            self.on_started(id);
+        }
+
+        let Some(Started {
+            error_us,
+            clock_bound_us,
+        }) = view.start
+        else {
+            return;
+        };
+        let record = self.effects.record();
+        let is_news = record.start_at().is_some() && record.start_of(id.0).is_none();
+        drop(record);
+        if is_news {
+            let start = PartStart {
+                error_us,
+                clock_bound_us,
+            };
+            self.effects.log(Event::PartStarted { part: id.0, start });
+        }
+    }
+
+    fn on_run_failed(&mut self, id: AttemptId, error: CallError) {
+        let Some(attempt) = self.attempts.get(&id) else {
+            return;
+        };
+        let error = self.believed(id.1.host, &attempt.spec, error);
+        match (error, &attempt.spec.work) {
+            // The exit code of an attached program is its result.
+            (
+                CallError::Refused(Failure {
+                    exit_code: Some(code),
+                    detail: stderr,
+                    ..
+                }),
+                Work::Call(_),
+            ) => self.on_program_failed(id, code, &stderr),
+            (error, _) => self.on_undelivered(id, error),
+        }
+    }
+
+    /// Limits a failure to what another node may claim.
+    fn believed(&self, host: NodeId, spec: &AttemptSpec, error: CallError) -> CallError {
+        match error {
+            CallError::Refused(failure) if host != self.submission.requester => {
+                let is_frozen = self.effects.freeze_of(spec.target.agent).is_some();
+                failure.claimed_by_peer(is_frozen).into()
+            }
+            error => error,
+        }
     }
 }

@@ -2,8 +2,10 @@
 
 use mesh30k_types::failure::Failure;
 
-use super::{Cause, Driver, Effects, Interruption, State, Target};
+use super::attempt::Wish;
+use super::{AttemptError, Cause, Driver, Effects, State, Target};
 use crate::record::{Event, PlacedRun, Submission, TaskRecord};
+use crate::run::RunCommand;
 use crate::status::{Stage, TaskState};
 
 /// What a task has lost in a restart of its node.
@@ -17,19 +19,19 @@ pub struct Losses {
 
 impl<E: Effects> Driver<'_, E> {
     /// Begins to end a task that is complete, cancelled or out of time.
-    pub fn check_end(&mut self) {
+    pub(super) fn check_end(&mut self) {
         if self.is_working() {
             if let Some(cause) = self.cause_to_end() {
                 self.end(cause);
             }
         } else if self.effects.record().revocation().is_some() {
             // A revocation also cuts short a grace period that has already begun.
-            self.interrupt_all(Interruption::Abort);
+            self.abort_attempts();
         }
     }
 
     /// Stops all runs, unless the task is ending already. A native program delivers its result, or
-    /// its files so far. An accepted execution is still paid, because its host has delivered.
+    /// its files so far. A prepaid result stays on its host, for a retry.
     pub(super) fn end(&mut self, cause: Cause) {
         if !self.is_working() {
             return;
@@ -41,43 +43,64 @@ impl<E: Effects> Driver<'_, E> {
         for part in waiting {
             for run in self.unfollowed_runs(part) {
                 if !(has_grace && self.resume_to_stop(&run)) {
-                    self.effects.release(run.on.host, run.id);
+                    self.effects
+                        .command(run.on.host, run.id, RunCommand::Release);
                 }
             }
         }
-        self.interrupt_all(if has_grace {
-            Interruption::Stop
+        if has_grace {
+            for id in self.attempts_in(|_| true) {
+                self.wish(id, Wish::Stop);
+            }
         } else {
-            Interruption::Abort
-        });
-    }
-
-    fn interrupt_all(&mut self, how: Interruption) {
-        for id in self.attempts.keys() {
-            self.effects.interrupt(*id, how);
+            self.abort_attempts();
         }
     }
 
-    /// Returns how the task has ended, once its attempts and payments have.
-    pub fn conclude(&mut self) -> Option<(TaskState, Option<Failure>)> {
+    /// Logs the task's end, once its attempts have ended and its results are on disk.
+    pub(super) fn finish_ending(&mut self) {
+        self.handle_outcomes();
         let State::Ending(cause) = &self.state else {
-            return None;
+            return;
         };
-        if !self.attempts.is_empty() || !self.dispatcher.paying().is_empty() {
-            return None;
-        }
         let cause = cause.clone();
+        if !self.attempts.is_empty() {
+            return;
+        }
+
         // No other run will replace these failures now, and their output tells the user what went
         // wrong.
-        for (part, (result, run)) in std::mem::take(&mut self.doubted) {
-            self.finish(part, *result, run);
+        for (part, doubted) in std::mem::take(&mut self.doubted) {
+            self.finish(part, doubted);
         }
+        self.request_sync_of_results();
+        if !self.unsynced.is_empty() {
+            return;
+        }
+
+        let (state, failure) = self.ending(cause);
+        self.state = State::Ended;
+        self.effects.log(Event::Ended { state, failure });
+        self.pay_tabs();
+    }
+
+    fn abort_attempts(&mut self) {
+        for id in self.attempts_in(|_| true) {
+            if self.is_charged(id) {
+                self.end_attempt(id, Err(AttemptError::Detached));
+            } else {
+                self.abort(id);
+            }
+        }
+    }
+
+    fn ending(&mut self, cause: Cause) -> (TaskState, Option<Failure>) {
         let failure = match cause {
             Cause::Cancelled => {
-                return Some((
+                return (
                     TaskState::Cancelled,
                     self.effects.record().revocation().cloned(),
-                ));
+                );
             }
             Cause::Complete => self.effects.record().failure_of_parts(),
             Cause::TimedOut(timeout) if self.is_group() => self.time_out_group(&timeout),
@@ -86,14 +109,10 @@ impl<E: Effects> Driver<'_, E> {
             Cause::TimedOut(_) if self.effects.record().parts_left() == 0 => None,
             Cause::TimedOut(failure) | Cause::Failed(failure) => Some(failure),
         };
-        Some((
-            if failure.is_some() {
-                TaskState::Failed
-            } else {
-                TaskState::Done
-            },
-            failure,
-        ))
+        match failure {
+            Some(_) => (TaskState::Failed, failure),
+            None => (TaskState::Done, None),
+        }
     }
 
     /// Returns the runs of a part that were placed before a restart, and have no attempt.
@@ -119,10 +138,7 @@ impl<E: Effects> Driver<'_, E> {
         {
             return Some(Cause::Failed(failure));
         }
-        if record.waiting().is_empty()
-            && self.dispatcher.paying().is_empty()
-            && !self.attempts.keys().any(|id| self.is_verifying(*id))
-        {
+        if record.waiting().is_empty() && !self.attempts.keys().any(|id| self.is_verifying(*id)) {
             return Some(Cause::Complete);
         }
         record

@@ -5,12 +5,22 @@ use std::collections::BTreeSet;
 
 use mesh30k_types::failure::Failure;
 
+use super::attempt::State;
 use super::{AttemptError, AttemptId, Cause, Driver, Effects};
 use crate::group::{Decision, start_time};
 use crate::record::Event;
 use crate::retries::Penalty;
-use crate::run::{CallError, Phase};
+use crate::run::{CallError, Phase, RunCommand};
 use crate::status::Stage;
+
+/// Whether hosts may hear of a gang's start time. They may only once it is on disk.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum StartTime {
+    Unsynced,
+    /// It waits for the journal's sync with this number.
+    Syncing(u64),
+    Synced,
+}
 
 impl<E: Effects> Driver<'_, E> {
     /// Returns the parts of a gang that need only their start time.
@@ -21,15 +31,50 @@ impl<E: Effects> Driver<'_, E> {
             .collect()
     }
 
+    /// Requests a sync if the record has a start time that the attempts wait for.
+    pub(super) fn sync_start_time(&mut self) {
+        let is_awaited = self.start_time == StartTime::Unsynced && !self.attempts.is_empty();
+        if is_awaited && self.effects.record().start_at().is_some() {
+            self.start_time = StartTime::Syncing(self.journal_syncs.request());
+        }
+    }
+
+    pub(super) fn on_start_time_synced(&mut self, sync: u64, synced: &Result<(), Failure>) {
+        if !matches!(self.start_time, StartTime::Syncing(needed) if needed <= sync) {
+            return;
+        }
+        self.start_time = match synced {
+            Ok(()) => StartTime::Synced,
+            Err(_) => StartTime::Unsynced,
+        };
+
+        for id in self.attempts_in(|_| true) {
+            match synced {
+                Ok(()) => self.send_start_time(id),
+                Err(cause) => {
+                    let unstored =
+                        Failure::internal(format!("cannot store the start time: {cause}"));
+                    self.end_attempt(id, Err(unstored.into()));
+                }
+            }
+        }
+    }
+
+    pub(super) fn send_start_time(&mut self, id: AttemptId) {
+        if self.start_time != StartTime::Synced {
+            return;
+        }
+        let start_at = self.effects.record().start_at();
+        if let Some(at) = start_at {
+            self.command(id, RunCommand::StartAt(at));
+        }
+    }
+
     /// Decides whether a gang that has no start time gets one.
     pub(super) fn poll_barrier(&mut self) {
         let ready = self.ready_parts();
         let open = self.effects.record().waiting().len();
-        let ordered = self
-            .attempts
-            .values()
-            .filter(|attempt| !attempt.is_aborted)
-            .count();
+        let ordered = self.attempts_in(|state| state != State::Ended).len();
         let queued = ordered.saturating_sub(ready.len());
         let decision = self.barrier.poll(
             ready.len(),
@@ -119,14 +164,10 @@ impl<E: Effects> Driver<'_, E> {
     }
 
     fn ready_attempts(&self) -> Vec<AttemptId> {
-        let wanted = self
-            .attempts
-            .iter()
-            .filter(|(_, attempt)| !attempt.is_aborted)
-            .map(|(id, _)| *id);
-        wanted
-            .filter(|id| self.effects.observe(*id).phase == Phase::Ready)
-            .collect()
+        let ready = self.attempts.iter().filter(|(_, attempt)| {
+            attempt.state != State::Ended && attempt.phase() == Phase::Ready
+        });
+        ready.map(|(id, _)| *id).collect()
     }
 
     /// The stragglers end first, so that in the journal the start time applies to every part that
@@ -169,7 +210,8 @@ impl<E: Effects> Driver<'_, E> {
                 continue;
             }
             for run in self.unfollowed_runs(part) {
-                self.effects.release(run.on.host, run.id);
+                self.effects
+                    .command(run.on.host, run.id, RunCommand::Release);
             }
             let absence = self
                 .dispatcher

@@ -1,40 +1,64 @@
-//! The driver of a running task: it starts and stops attempts, writes the task's record, and
-//! decides how the task ends.
+//! The requester's state machine for one task: it orders runs, collects their results, pays for
+//! them, and decides how the task ends. A node and the simulation drive the same code.
 //!
-//! The [`Dispatcher`] chooses what to do next, and the driver carries that out through [`Effects`].
-//! It calls a trait instead of returning actions, because each decision depends on the record as
-//! the previous one has left it.
+//! The [`Dispatcher`] chooses where each part goes. The driver keeps a table with one *attempt* for
+//! each part and candidate, and causes all I/O through [`Effects`]. It calls a trait instead of
+//! returning actions, because each decision depends on the record as the previous one has left it.
 //!
+//! # The states of an attempt
+//! ```text
+//! Preparing --> Funding --> Syncing --> Following --> Copying --> Verifying --> Fetching --> Ended
+//!                  ^                     |   ^                        |          ^   |
+//!                  +--price limit hit----+   |                        v          |   v
+//!                                            |                     Withheld -----+ BackingOff
+//!                                            |                        |          |   |
+//!                                            |      Recomputing <-- Prepaid -----+   |
+//!                                            +---------------------------------------+
+//! ```
+//! An attempt skips the states that it does not need, and can end in any. A verified or recomputed
+//! result needs no fetch. A result is then synced, its run is released, and its price is on a tab
+//! until a payment takes it.
+//!
+//! # The states of a task
 //! ```text
 //! Working --(all parts have ended, a cancellation, the timeout, or a fatal failure)--> Ending
-//! Ending --(no attempt and no payment is left)--> Driver::conclude returns the last event
+//! Ending --(no attempt is left, and the results are on disk)--> Ended --(paid up)--> settled
 //! ```
-//! After each input, call [`Driver::check_end`] and [`Driver::act`].
+//! After each input, call [`Driver::act`] and [`Driver::advance`].
 
 mod attempt;
+mod budget;
+mod checkpoints;
+mod collect;
 mod effects;
 mod ending;
 mod group;
 mod outcomes;
+mod payments;
+mod spec;
+mod syncs;
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
-use mesh30k_ledger::types::{AgentId, Hash, NetworkKind, NodeId, SpanMs};
+use mesh30k_ledger::types::{Hash, NetworkKind, NodeId, SpanMs};
 use mesh30k_types::failure::Failure;
 
-pub use self::attempt::{
-    AttemptError, AttemptId, AttemptSpec, Interruption, Observation, Obtained, Target,
-};
-pub use self::effects::Effects;
+use self::attempt::{Attempt, Wish};
+use self::collect::Obtained;
+pub use self::effects::{Completion, Effects, FetchError, Funds, PaymentEffects, Stored};
 pub use self::ending::{Losses, losses_in_restart};
+use self::group::StartTime;
+use self::payments::Payments;
+pub use self::spec::{AttemptError, AttemptId, AttemptSpec, Target};
+use self::syncs::{Syncs, Unsynced};
 use crate::dispatch::{Action, Coverage, Dispatcher, Progress, first_of};
 use crate::group::Barrier;
 use crate::order::Work;
-use crate::record::{Event, FreeOrder, PartState, Submission};
-use crate::run::Phase;
+use crate::record::{Event, FreeOrder, Submission};
+use crate::run::{Phase, RunCommand};
 use crate::schedule::{CandidateId, Placement};
 use crate::secrets::Secrets;
-use crate::status::{PartResult, Stage};
+use crate::status::Stage;
 
 /// The start of a run is stored once it has run for this long. That of a shorter one follows from
 /// its delivery.
@@ -45,23 +69,36 @@ pub struct Driver<'a, E: Effects> {
     pub effects: E,
     pub dispatcher: Dispatcher<'a>,
     submission: &'a Submission,
+    kind: NetworkKind,
     secrets: Secrets,
     state: State,
-    /// Only a task with `together` uses it.
+    /// Only a task with `together` uses these two.
     barrier: Barrier,
+    start_time: StartTime,
     targets: Vec<Target>,
-    attempts: BTreeMap<AttemptId, Attempt>,
+    attempts: BTreeMap<AttemptId, Attempt<E>>,
+    /// The outcomes of the attempts that have ended. They are handled in turn, because one may end
+    /// further attempts.
+    outcomes: VecDeque<(AttemptId, Outcome<E>)>,
     /// The failed results that wait for a second opinion.
-    doubted: BTreeMap<u32, (Box<PartResult>, E::FreeRun)>,
+    doubted: BTreeMap<u32, Obtained<E::Output>>,
+    unsynced: Unsynced<E::Output>,
+    journal_syncs: Syncs,
+    result_syncs: Syncs,
+    payments: Payments,
     logged_fingerprints: BTreeSet<(NodeId, Hash)>,
     /// The most fuel that a part has used so far.
     fuel_seen: u64,
 }
 
+type Outcome<E> = Result<Obtained<<E as Effects>::Output>, AttemptError>;
+
 enum State {
     Working,
-    /// The attempts were told to end. The task ends once they and the payments have.
+    /// The attempts were told to end.
     Ending(Cause),
+    /// The record has the task's end. Only payments go on.
+    Ended,
 }
 
 /// Why a task ends.
@@ -74,18 +111,6 @@ enum Cause {
     Failed(Failure),
 }
 
-struct Attempt {
-    agent: Option<AgentId>,
-    fingerprint: Option<Hash>,
-    is_free: bool,
-    is_resumed: bool,
-    is_aborted: bool,
-    /// The placement of a repeated at-most-once call, until it starts. Such a call cannot queue, so
-    /// its refusals would grow the journal. It is never resumed, so it is the only run that may
-    /// start before it is logged.
-    unlogged: Option<Event>,
-}
-
 impl<'a, E: Effects> Driver<'a, E> {
     /// Creates the driver of a task that is new, retried or resumed, and continues its payments.
     /// The task fails if its secrets could not be read.
@@ -93,30 +118,38 @@ impl<'a, E: Effects> Driver<'a, E> {
         submission: &'a Submission,
         secrets: Result<Secrets, Failure>,
         kind: NetworkKind,
-        mut effects: E,
+        effects: E,
     ) -> Self {
-        let mut dispatcher = Dispatcher::new(submission, &effects.record(), kind, effects.now());
-        for (part, state) in (0..).zip(effects.record().parts()) {
-            if matches!(state, PartState::Accepted { .. } | PartState::Paid { .. }) {
-                dispatcher.on_paying(part);
-            }
-        }
-        for part in dispatcher.paying() {
-            effects.pay(*part, None);
-        }
+        let record = effects.record();
+        let dispatcher = Dispatcher::new(submission, &record, kind, effects.now());
+        let state = if record.ended().is_some() {
+            State::Ended
+        } else {
+            State::Working
+        };
+        drop(record);
         let mut driver = Self {
             effects,
             dispatcher,
             submission,
             secrets: Secrets::default(),
-            state: State::Working,
+            kind,
+            state,
             barrier: Barrier::new(submission.spec.minimum()),
             targets: Vec::new(),
             attempts: BTreeMap::new(),
+            start_time: StartTime::Unsynced,
+            outcomes: VecDeque::new(),
             doubted: BTreeMap::new(),
+            unsynced: Unsynced::new(),
+            journal_syncs: Syncs::default(),
+            result_syncs: Syncs::default(),
+            payments: Payments::default(),
             logged_fingerprints: BTreeSet::new(),
             fuel_seen: 0,
         };
+        driver.resume_payments();
+
         let has_secrets = secrets.map(|secrets| driver.secrets = secrets);
         driver.check_end();
         if let Err(failure) = has_secrets {
@@ -134,44 +167,63 @@ impl<'a, E: Effects> Driver<'a, E> {
         self.targets = targets;
     }
 
-    /// Observes the attempts, and applies a gang's barrier. Call it several times a second.
+    /// Handles the end of an effect.
+    pub fn on_completion(&mut self, completion: Completion<E::Inputs, E::Output>) {
+        match completion {
+            Completion::Changed(id) => self.follow(id),
+            Completion::Prepared(id, inputs) => self.on_prepared(id, inputs),
+            Completion::CheckpointCopied(id, copied) => self.on_checkpoint_copied(id, copied),
+            Completion::Verified(id, own) => self.on_verified(id, own),
+            Completion::Fetched(id, stored) => self.on_fetched(id, stored),
+            Completion::JournalSynced(synced) => self.on_journal_synced(&synced),
+            Completion::ResultsSynced(synced) => self.on_results_synced(&synced),
+            Completion::Summed(tab, sum) => self.on_summed(tab, sum),
+            Completion::Submitted(tab, answer) => self.on_submitted(tab, answer),
+        }
+        self.handle_outcomes();
+    }
+
+    /// Applies the timeouts and a gang's barrier, and syncs the new results. Call it several times
+    /// a second.
     pub fn on_tick(&mut self) {
+        self.inform_dispatcher();
+
         let now = self.effects.now();
-        let mut freezes = BTreeMap::new();
-        for (&(part, on), attempt) in &mut self.attempts {
-            let freeze = freezes
-                .entry(attempt.agent)
-                .or_insert_with(|| self.effects.freeze_of(attempt.agent));
-            self.dispatcher.on_freeze(part, on, freeze.as_ref(), now);
-            let Observation {
-                phase, running_ms, ..
-            } = self.effects.observe((part, on));
-            self.dispatcher.on_phase(part, on, phase, now);
-            // A run that continues from a checkpoint is as valuable as one that has done that work
-            // itself.
-            let run = self.effects.record().run_on(part, on).copied();
-            let resumed_ms = run.map_or(0, |run| run.resumed_ms);
-            self.dispatcher
-                .on_running_time(part, on, resumed_ms.saturating_add(running_ms));
-            if let Some(placed) = attempt.unlogged.take_if(|_| phase.has_started()) {
-                self.effects.log(placed);
-            }
-            let is_long = phase == Phase::Running && running_ms >= LONG_RUN_MS;
-            if is_long && run.is_some_and(|run| run.started.is_none()) {
-                self.effects.log(Event::Running {
-                    part,
-                    on,
-                    running_ms,
-                });
+        for id in self.attempts_in(|_| true) {
+            match self.state_of(id) {
+                Some(attempt::State::Following) => self.copy_new_checkpoint(id),
+                Some(attempt::State::Withheld { since }) => self.prepay(id, since),
+                Some(attempt::State::Prepaid { paid, remind_at }) => {
+                    self.await_prepaid(id, paid, remind_at);
+                }
+                Some(attempt::State::BackingOff(until)) if until <= now => self.renew(id),
+                _ => {}
             }
         }
+
         if self.is_working() && self.is_gathering() {
             self.poll_barrier();
         }
+        self.request_sync_of_results();
+        self.pay_tabs();
+        self.handle_outcomes();
+    }
+
+    /// Carries out all that follows from the inputs so far, apart from placing parts.
+    pub fn advance(&mut self) {
+        self.check_end();
+        self.fund_attempts();
+        self.handle_outcomes();
+        self.check_end();
+
+        self.sync_start_time();
+        self.finish_ending();
+        self.start_syncs();
     }
 
     /// Carries out all that the dispatcher wants now.
     pub fn act(&mut self) {
+        self.check_end();
         while self.is_working() {
             let effects = &self.effects;
             let next = self.dispatcher.next_action(
@@ -185,6 +237,7 @@ impl<'a, E: Effects> Driver<'a, E> {
             if let Err(failure) = self.carry_out(part, action) {
                 self.end(Cause::Failed(failure));
             }
+            self.handle_outcomes();
         }
     }
 
@@ -215,7 +268,43 @@ impl<'a, E: Effects> Driver<'a, E> {
 
     /// Returns whether a part still needs a result.
     pub fn is_open(&self, part: u32) -> bool {
-        !self.dispatcher.paying().contains(&part) && self.effects.record().waiting().contains(&part)
+        self.effects.record().waiting().contains(&part)
+    }
+
+    /// Returns whether the record has the task's end.
+    pub const fn has_ended(&self) -> bool {
+        matches!(self.state, State::Ended)
+    }
+
+    /// Tells the dispatcher how each attempt is doing, and logs the start of a long run.
+    fn inform_dispatcher(&mut self) {
+        let now = self.effects.now();
+        let mut freezes = BTreeMap::new();
+        for (&(part, on), attempt) in &self.attempts {
+            let agent = attempt.spec.target.agent;
+            let freeze = freezes
+                .entry(agent)
+                .or_insert_with(|| self.effects.freeze_of(agent));
+            self.dispatcher.on_freeze(part, on, freeze.as_ref(), now);
+            self.dispatcher.on_phase(part, on, attempt.phase(), now);
+
+            // A run that continues from a checkpoint is as valuable as one that has done that work
+            // itself.
+            let running_ms = attempt.running_ms(now);
+            let run = self.effects.record().run_on(part, on).copied();
+            let resumed_ms = run.map_or(0, |run| run.resumed_ms);
+            self.dispatcher
+                .on_running_time(part, on, resumed_ms.saturating_add(running_ms));
+
+            let is_long = attempt.phase() == Phase::Running && running_ms >= LONG_RUN_MS;
+            if is_long && run.is_some_and(|run| run.started.is_none()) {
+                self.effects.log(Event::Running {
+                    part,
+                    on,
+                    running_ms,
+                });
+            }
+        }
     }
 
     fn carry_out(&mut self, part: u32, action: Action) -> Result<(), Failure> {
@@ -235,7 +324,7 @@ impl<'a, E: Effects> Driver<'a, E> {
                 self.place(part, placement, "")?;
             }
             Action::Resume(on, order) => self.resume(part, &Target::resumed(on, order))?,
-            Action::Withdraw(on) => self.effects.interrupt((part, on), Interruption::Withdraw),
+            Action::Withdraw(on) => self.wish((part, on), Wish::Withdraw),
             Action::Stop(on) => {
                 self.abort((part, on));
                 let detail = format!(
@@ -247,13 +336,13 @@ impl<'a, E: Effects> Driver<'a, E> {
             Action::Abandon(on) => {
                 let run = self.effects.record().run_on(part, on).copied();
                 if let Some(run) = run {
-                    self.effects.release(on.host, run.id);
+                    self.effects.command(on.host, run.id, RunCommand::Release);
                 }
                 self.effects.log(Event::Abandoned { part, on });
             }
             Action::Accept => {
-                if let Some((result, run)) = self.doubted.remove(&part) {
-                    self.finish(part, *result, run);
+                if let Some(doubted) = self.doubted.remove(&part) {
+                    self.finish(part, doubted);
                 }
             }
             Action::Fail(failure) => self.fail(part, failure),
@@ -337,32 +426,26 @@ impl<'a, E: Effects> Driver<'a, E> {
             free,
             detail,
         };
-        let mut attempt = Attempt {
-            agent,
-            fingerprint,
-            is_free,
-            is_resumed,
-            is_aborted: false,
-            unlogged: None,
-        };
+        let mut unlogged = None;
         if is_logged_late {
-            attempt.unlogged = Some(placed);
+            unlogged = Some(placed);
         } else if !(is_repeating && is_resumed) {
             self.effects.log(placed);
         }
 
-        self.attempts.insert((part, on), attempt);
-        self.effects.start(AttemptSpec {
+        let spec = AttemptSpec {
             id,
             work,
             resume,
             target: *target,
-            fuel_seen: self.fuel_seen,
             is_last_host: self.dispatcher.is_last_host(part, on),
             is_free,
             ordered_at,
             is_repeating,
-        });
+        };
+        self.effects.prepare(&spec);
+        self.attempts
+            .insert((part, on), Attempt::new(spec, unlogged));
         // A run that is followed again after a restart may be frozen, and must not look thawed
         // until the next tick.
         self.dispatcher.on_freeze(
@@ -381,14 +464,12 @@ impl<'a, E: Effects> Driver<'a, E> {
     }
 
     fn abort(&mut self, id: AttemptId) {
-        if let Some(attempt) = self.attempts.get_mut(&id) {
-            attempt.is_aborted = true;
-            self.effects.interrupt(id, Interruption::Abort);
-        }
+        self.end_attempt(id, Err(AttemptError::Aborted));
     }
 
     fn is_verifying(&self, id: AttemptId) -> bool {
-        self.effects.observe(id).phase == Phase::Verifying
+        let attempt = self.attempts.get(&id);
+        attempt.is_some_and(|attempt| attempt.phase() == Phase::Verifying)
     }
 
     /// Returns the candidates that attempt a part.

@@ -1,44 +1,50 @@
-//! What the end of an attempt or of a payment means for its part.
+//! What the end of an attempt means for its part.
 
 use mesh30k_ledger::types::Hash;
 use mesh30k_types::failure::{Failure, FailureCode};
 
-use super::{AttemptError, AttemptId, Cause, Driver, Effects, Obtained};
+use super::collect::Obtained;
+use super::{AttemptError, AttemptId, Cause, Driver, Effects, Outcome};
 use crate::dispatch::Verdict;
 use crate::record::Event;
 use crate::retries::Penalty;
-use crate::run::CallError;
+use crate::run::{CallError, RunCommand};
 use crate::schedule::CandidateId;
-use crate::status::{PartResult, Stage};
+use crate::status::Stage;
 
 impl<E: Effects> Driver<'_, E> {
-    /// Handles the outcome of an attempt.
-    pub fn on_attempt_ended(
-        &mut self,
-        id: AttemptId,
-        outcome: Result<Obtained<E::FreeRun, E::UnpaidRun>, AttemptError>,
-    ) {
+    /// Removes the attempts that have ended, and gives their parts the outcomes.
+    pub(super) fn handle_outcomes(&mut self) {
+        while let Some((id, outcome)) = self.outcomes.pop_front() {
+            self.on_outcome(id, outcome);
+        }
+    }
+
+    fn on_outcome(&mut self, id: AttemptId, outcome: Outcome<E>) {
         let (part, on) = id;
         let Some(mut attempt) = self.attempts.remove(&id) else {
             return;
         };
-        let total_ms = self
-            .dispatcher
-            .on_attempt_ended(part, on, self.effects.now());
-        if !self.is_open(part) {
-            return self.effects.count_lost(id);
+        let now = self.effects.now();
+        let total_ms = self.dispatcher.on_attempt_ended(part, on, now);
+        let is_open = self.is_open(part);
+        if outcome.is_err() || !is_open {
+            self.effects.count_lost(on.host, attempt.energy(now));
         }
-        if !self.is_working() {
+
+        if !is_open || !self.is_working() {
             return match outcome {
-                Ok(Obtained::Free(result, run)) => self.finish(part, *result, run),
-                Err(AttemptError::Detached) if !self.is_group() => {
-                    self.effects.count_lost(id);
+                Ok(obtained) if is_open => self.finish(part, obtained),
+                Ok(obtained) => self
+                    .effects
+                    .command(on.host, obtained.run, RunCommand::Release),
+                Err(AttemptError::Detached) if is_open && !self.is_group() => {
                     // The part must stay open, so that a retry can collect the silent host's
                     // result.
                     self.discard_doubted(part);
                     self.effects.log(Event::Detached { part, on });
                 }
-                Ok(Obtained::Payable(..)) | Err(_) => self.effects.count_lost(id),
+                Err(_) => {}
             };
         }
 
@@ -48,20 +54,19 @@ impl<E: Effects> Driver<'_, E> {
             outcome,
             Err(AttemptError::Call(CallError::Unreachable(_)) | AttemptError::Funding(_))
         );
-        let keeps_id = is_interrupted && !attempt.is_free && !self.is_group();
+        let keeps_id = is_interrupted && !attempt.spec.is_free && !self.is_group();
         let handled = match outcome {
             Ok(obtained) => {
                 if let Some(placed) = attempt.unlogged.take() {
                     self.effects.log(placed);
                 }
-                self.on_obtained(id, obtained, attempt.fingerprint, total_ms);
+                self.on_obtained(id, obtained, attempt.spec.target.fingerprint, total_ms);
                 Ok(())
             }
             Err(error) => {
-                self.effects.count_lost(id);
                 // The run of a group may have started before the restart.
-                let has_run =
-                    self.effects.observe(id).has_started || attempt.is_resumed && self.is_group();
+                let is_resumed = attempt.spec.ordered_at.is_some();
+                let has_run = attempt.seen.has_started || is_resumed && self.is_group();
                 self.on_failed(id, error, total_ms, has_run)
             }
         };
@@ -73,50 +78,24 @@ impl<E: Effects> Driver<'_, E> {
         }
     }
 
-    /// Handles the end of a part's payment. The candidate is unknown after a restart. An error
-    /// fails the task.
-    pub fn on_payment_ended(
-        &mut self,
-        part: u32,
-        on: Option<CandidateId>,
-        outcome: Result<(), Failure>,
-    ) {
-        self.dispatcher.on_payment_ended(part);
-        let handled = match (outcome, on) {
-            (Ok(()), Some(on)) if self.is_working() && self.is_open(part) => {
-                let failure = Failure::failed("delivered a result that could not be used");
-                self.on_failed((part, on), failure.into(), 0, true)
-            }
-            (outcome, _) => outcome,
-        };
-        if let Err(failure) = handled {
-            self.end(Cause::Failed(failure));
-        }
-    }
-
     fn on_obtained(
         &mut self,
         id: AttemptId,
-        obtained: Obtained<E::FreeRun, E::UnpaidRun>,
+        obtained: Obtained<E::Output>,
         fingerprint: Option<Hash>,
         total_ms: u64,
     ) {
         let (part, on) = id;
-        // Only a command that cannot be started ends before a gang's start time, so a success or a
-        // bill is false.
-        if self.is_gathering() && obtained.exit().is_none_or(|exit| exit.code() == 0) {
-            return self.fail(
-                part,
-                Failure::failed("the host delivered a result before it had a start time"),
-            );
-        }
-        let (fuel, wall_us) = obtained.fuel_and_wall_us();
+        let (fuel, wall_us) = obtained
+            .result
+            .run
+            .map_or((0, 0), |run| (run.fuel, run.wall_us));
         self.fuel_seen = self.fuel_seen.max(fuel);
         let times_ms = (wall_us / 1_000, total_ms);
         let now = self.effects.now();
         let verdict = self.dispatcher.on_result(
             id,
-            obtained.exit(),
+            &obtained.result.exit,
             times_ms,
             &mut self.effects.recent_failures(),
             now,
@@ -130,23 +109,16 @@ impl<E: Effects> Driver<'_, E> {
                 fingerprint,
             });
         }
-        match (obtained, verdict) {
-            (Obtained::Free(result, run), Verdict::Final) => self.finish(part, *result, run),
-            (Obtained::Free(result, _), Verdict::Doubted) if self.doubted.contains_key(&part) => {
-                self.count_discarded(&result);
-            }
-            (Obtained::Free(result, run), Verdict::Doubted) => {
-                self.effects.log(Event::Doubted {
-                    part,
-                    result: (*result).clone(),
-                });
-                self.doubted.insert(part, (result, run));
-            }
-            (Obtained::Payable(execution, run), _) => {
-                self.drop_other_runs(part);
-                self.dispatcher.on_paying(part);
-                self.effects.pay(part, Some((on, execution, run)));
-            }
+
+        // A paid result must go on its tab now, because its reservation has ended.
+        if verdict == Verdict::Final || obtained.charge.is_some() {
+            self.finish(part, obtained);
+        } else if self.doubted.contains_key(&part) {
+            self.discard(obtained);
+        } else {
+            let result = (*obtained.result).clone();
+            self.effects.log(Event::Doubted { part, result });
+            self.doubted.insert(part, obtained);
         }
     }
 
@@ -204,42 +176,63 @@ impl<E: Effects> Driver<'_, E> {
         Ok(())
     }
 
-    pub(super) fn finish(&mut self, part: u32, result: PartResult, run: E::FreeRun) {
-        self.drop_other_runs(part);
-        self.effects.finish(part, result, run);
+    /// Gives a part its result. The charge comes first, so that no crash leaves a result unpaid.
+    pub(super) fn finish(&mut self, part: u32, obtained: Obtained<E::Output>) {
+        let Obtained {
+            host,
+            run,
+            result,
+            output,
+            charge,
+        } = obtained;
+        self.discard_doubted(part);
+        self.abort_other_attempts(part, None);
+
+        let is_free = charge.is_none();
+        if let Some(charge) = charge {
+            self.effects.log(Event::Charged(charge));
+        }
+        self.effects.finish(part, *result, &output, is_free);
+        self.release_when_synced(host, run, output);
     }
 
     /// Ends a part without a result, unless it has a doubted one.
     pub(super) fn fail(&mut self, part: u32, failure: Failure) {
-        if let Some((result, run)) = self.doubted.remove(&part) {
-            return self.finish(part, *result, run);
+        if let Some(doubted) = self.doubted.remove(&part) {
+            return self.finish(part, doubted);
         }
-        self.drop_other_runs(part);
+        self.abort_other_attempts(part, None);
         self.effects.log(Event::PartFailed { part, failure });
     }
 
+    /// Aborts the attempts of a part, except for the one on `kept`. A verification continues, so
+    /// that a hedge does not hide a lie. Returns `false` if one does.
+    pub(super) fn abort_other_attempts(&mut self, part: u32, kept: Option<CandidateId>) -> bool {
+        let mut are_all_aborted = true;
+        for on in self.candidates_of(part) {
+            if self.is_verifying((part, on)) {
+                are_all_aborted = false;
+            } else if Some(on) != kept {
+                self.abort((part, on));
+            }
+        }
+        are_all_aborted
+    }
+
     fn discard_doubted(&mut self, part: u32) {
-        if let Some((result, _)) = self.doubted.remove(&part) {
-            self.count_discarded(&result);
+        if let Some(doubted) = self.doubted.remove(&part) {
+            self.discard(doubted);
         }
     }
 
-    /// Counts the emissions of a result that no part gets.
-    fn count_discarded(&mut self, result: &PartResult) {
-        if let Some(run) = result.run {
+    /// Releases a result that no part gets, and counts its emissions.
+    fn discard(&mut self, obtained: Obtained<E::Output>) {
+        self.effects
+            .command(obtained.host, obtained.run, RunCommand::Release);
+        if let Some(run) = obtained.result.run {
             self.effects.log(Event::ExtraRun {
                 footprint: run.footprint,
             });
-        }
-    }
-
-    /// A verification continues, so that a hedge does not hide a lie.
-    fn drop_other_runs(&mut self, part: u32) {
-        self.discard_doubted(part);
-        for on in self.candidates_of(part) {
-            if !self.is_verifying((part, on)) {
-                self.abort((part, on));
-            }
         }
     }
 }

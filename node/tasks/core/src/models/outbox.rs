@@ -117,6 +117,13 @@ impl Outbox {
         self.pieces.is_empty()
     }
 
+    /// Returns the number of generated tokens that are unread, up to the credit of one answer.
+    pub fn waiting_tokens(&self) -> u32 {
+        let delivered = self.delivered.completion_tokens;
+        let waiting = self.produced.completion_tokens.saturating_sub(delivered);
+        waiting.min(CREDIT_TOKENS)
+    }
+
     /// Returns the number of unread bytes.
     pub const fn bytes(&self) -> usize {
         self.bytes
@@ -156,7 +163,7 @@ mod tests {
                     Some(bytes) => received.extend(bytes),
                     None => {
                         prop_assert!(tab.owed() > 0, "the answer is stuck");
-                        tab.pay(100);
+                        tab.pay(tab.owed().min(100));
                     }
                 }
                 prop_assert!(received.len() as u64 <= tab.paid() + u64::from(CREDIT_TOKENS));

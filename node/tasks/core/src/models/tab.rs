@@ -17,7 +17,8 @@ pub const fn token_price(tokens: u64, rate: Uftns) -> Uftns {
     Uftns(tokens.saturating_mul(rate.0).div_ceil(1_000))
 }
 
-/// The running totals of charged and paid tokens. Payments settle the oldest charges first.
+/// The running totals of charged and paid tokens. Payments settle the oldest charges first, and
+/// any further tokens pay for later ones.
 #[derive(Debug, Default)]
 pub struct Tab {
     charged: u64,
@@ -31,16 +32,16 @@ impl Tab {
     pub fn charge(&mut self, tokens: u64, now: TimeMs) -> u64 {
         self.charged = self.charged.saturating_add(tokens);
         match self.unpaid.back_mut() {
-            _ if tokens == 0 => {}
+            _ if tokens == 0 || self.charged <= self.paid => {}
             Some((at, total)) if now.since_ms(*at) < STEP_MS => *total = self.charged,
             _ => self.unpaid.push_back((now, self.charged)),
         }
         self.charged
     }
 
-    /// Credits a payment. Tokens beyond the debt are ignored.
+    /// Credits a payment.
     pub fn pay(&mut self, tokens: u64) {
-        self.paid = self.paid.saturating_add(tokens).min(self.charged);
+        self.paid = self.paid.saturating_add(tokens);
         self.unpaid.retain(|(_, total)| *total > self.paid);
     }
 
@@ -57,6 +58,11 @@ impl Tab {
 
     pub const fn owed(&self) -> u64 {
         self.charged.saturating_sub(self.paid)
+    }
+
+    /// Returns the tokens that are paid, but not charged yet.
+    pub const fn prepaid(&self) -> u64 {
+        self.paid.saturating_sub(self.charged)
     }
 
     /// Returns whether a charge has been unpaid for more than five seconds.

@@ -1,14 +1,16 @@
 //! The checkpoints of a task's parts. A part keeps the one with the most progress, until it has
 //! succeeded.
 
-use mesh30k_ledger::types::TimeMs;
+use mesh30k_ledger::types::{TimeMs, plain_line};
 use mesh30k_types::checkpoint::Checkpoint;
 
-use super::TaskRecord;
+use super::{Event, TaskRecord};
 use crate::status::Stage;
 
 /// Maximum number of distinct warnings that a task keeps.
 const WARNINGS_MAX: usize = 8;
+/// Maximum length of a warning that may contain a host's words.
+const WARNING_CHARS_MAX: usize = 400;
 
 impl TaskRecord {
     /// Returns the checkpoint from which a part's next run continues.
@@ -30,6 +32,13 @@ impl TaskRecord {
             && self
                 .checkpoint(part)
                 .is_none_or(|own| own.progress_ms < checkpoint.progress_ms)
+    }
+
+    /// Returns the event that adds a warning as one short line, unless the task would drop it.
+    pub fn warning(&self, text: &str) -> Option<Event> {
+        let warning: String = plain_line(text).chars().take(WARNING_CHARS_MAX).collect();
+        self.takes_warning(&warning)
+            .then_some(Event::Warned { warning })
     }
 
     /// Returns whether a warning is new, and the task has room for it.

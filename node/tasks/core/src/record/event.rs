@@ -4,7 +4,6 @@ use std::sync::Arc;
 
 use mesh30k_ledger::features::carbon::Footprint;
 use mesh30k_ledger::features::escrow::{Mandate, TaskReceipt};
-use mesh30k_ledger::features::pricing::Price;
 use mesh30k_ledger::types::{
     AccountId, Capabilities, EscrowId, Hash, NetworkKind, NodeId, TimeMs, TxId, Uftns,
 };
@@ -17,13 +16,11 @@ use mesh30k_types::native::ResourceRequest;
 use mesh30k_types::time::MeshTimeUs;
 use serde::{Deserialize, Serialize};
 
-use crate::attached::Usage;
 use crate::caller::{Caller, Payer};
-use crate::funds::EscrowSize;
 use crate::group::PartStart;
-use crate::order::{Slot, native_module};
+use crate::order::native_module;
 use crate::person::Person;
-use crate::record::FreeOrder;
+use crate::record::{Charge, FreeOrder, Invoice, Settlement, TabId};
 use crate::schedule::{Candidate, CandidateId};
 use crate::spec::{AgentQuery, Program, TaskSpec, Verify};
 use crate::status::{PartResult, Stage, TaskState};
@@ -132,7 +129,7 @@ impl Submission {
         kind.is_membership_closed() && self.spec.is_patient() && !self.spec.options.at_most_once
     }
 
-    /// Returns whether a run on this candidate needs no escrow.
+    /// Returns whether a run on this candidate needs no payment.
     pub fn is_free_on(&self, candidate: &Candidate, kind: NetworkKind) -> bool {
         candidate.is_local || self.is_native() || !kind.is_work_paid() && candidate.rate.is_zero()
     }
@@ -149,37 +146,6 @@ impl Submission {
             Program::Agent(_) => (skill.module(), skill.capability()),
         }
     }
-}
-
-/// A remote execution that the requester has stored and decided to pay for.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Accepted {
-    pub slot: Slot,
-    pub receipt: TaskReceipt,
-    pub usage: Option<Usage>,
-    /// The output archive in the requester's blob store. It is encrypted unless `is_verified` is
-    /// set.
-    pub output: BlobRef,
-    /// True if the requester ran the part itself and got the same output and fuel.
-    pub is_verified: bool,
-    /// The requester's estimate of the emissions. It counts if the execution gives no result.
-    pub footprint: Option<Footprint>,
-    /// The task's [deficit](crate::status::Bill::deficit_ug) when the execution was accepted.
-    pub deficit_ug: u64,
-    /// The emissions of extra runs that this execution's payment states, in micrograms.
-    pub extra_ug: u64,
-}
-
-/// What the ledger charged and credited for an accepted execution.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Settlement {
-    pub price: Price,
-    pub footprint: Option<Footprint>,
-    /// The carbon credits that the payer earned, in micrograms.
-    pub credits_ug: u64,
-    /// The premium that the payer did not pay, because its region is on the access list.
-    #[serde(default)]
-    pub waived_premium: Uftns,
 }
 
 /// What a task has [inherited](crate::inheritance) from its dependencies.
@@ -300,43 +266,32 @@ pub enum Event {
         part: u32,
         failure: Failure,
     },
+    /// The task owes a host the price of a run.
+    Charged(Box<Charge>),
+    /// The payment of a tab begins.
+    Invoiced {
+        tab: TabId,
+        invoice: Box<Invoice>,
+    },
     EscrowSigned {
-        id: EscrowId,
-        size: EscrowSize,
+        tab: TabId,
+        escrow: EscrowId,
     },
+    /// From now on, the escrow may have been released. This is on disk before the release is signed.
     EscrowOpened {
-        id: EscrowId,
-    },
-    /// An escrow was refunded, or its transaction never executed.
-    EscrowClosed {
-        id: EscrowId,
+        tab: TabId,
     },
     FeePaid(Uftns),
-    Accepted {
-        part: u32,
-        execution: Box<Accepted>,
-    },
-    ReleaseSigned {
-        part: u32,
-        tx: TxId,
-    },
+    /// The ledger has paid the tab's invoice. This node may have missed the details.
     Paid {
-        part: u32,
-        tx: TxId,
-        settlement: Settlement,
+        tab: TabId,
+        release: Option<TxId>,
+        settlement: Option<Settlement>,
     },
-    /// The key of a paid part did not arrive in time, or opened wrong bytes.
-    Disputed {
-        part: u32,
-    },
-    /// The ledger has refunded a disputed payment, including its charges.
-    Refunded {
-        tx: TxId,
-    },
-    /// An accepted execution gave no result, so the part must run again.
-    Dropped {
-        part: u32,
-        reason: String,
+    /// The tab's invoice, if it has one, is certainly unpaid. Its charges stay on the tab.
+    PaymentFailed {
+        tab: TabId,
+        failure: Failure,
     },
     Finished {
         part: u32,
@@ -364,7 +319,7 @@ pub enum Event {
     Distrusted {
         host: NodeId,
     },
-    /// A client asked to cancel the task. It ends once the payments in progress are complete.
+    /// A client asked to cancel the task.
     Cancelling,
     /// The submitter's right was withdrawn. Like [`Self::Cancelling`], but the runs are killed
     /// without a grace period.
@@ -375,7 +330,7 @@ pub enum Event {
         state: TaskState,
         failure: Option<Failure>,
     },
-    /// The task has ended, and all its escrows are closed.
+    /// The task has ended, and has paid its hosts or has given that up.
     Settled,
     /// Clients have read all outputs, so the blob store may evict them.
     Read,

@@ -42,9 +42,6 @@ impl TaskRecord {
         }
         let expects_result = self.parts.iter().any(|state| match state {
             PartState::Waiting { runs } => runs.iter().any(|run| run.on.host == host),
-            PartState::Accepted { execution, .. } | PartState::Paid { execution, .. } => {
-                execution.receipt.report.host == host
-            }
             PartState::Done(_) | PartState::Failed(_) => false,
         });
         expects_result || self.unverified.values().any(|from| *from == host)

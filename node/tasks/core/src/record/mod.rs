@@ -5,43 +5,38 @@
 //! a restart. Each part moves through these states:
 //!
 //! ```text
-//! Waiting --Accepted--> Accepted --Paid--> Paid --Finished--> Done
-//!    |  ^                  |                 |                  ^
-//!    |  +-----Dropped------+-----------------+                  |
-//!    +------------Finished (cached or free)---------------------+
-//!
-//! Waiting --PartFailed--> Failed --Retried--> Waiting
+//! Waiting --Finished or Cached--> Done
+//!   |  ^                           |
+//!   |  +--its host has lied--------+
+//!   +--PartFailed--> Failed --Retried--> Waiting
 //! ```
-//!
-//! A part has at most one accepted execution at a time, and each accepted execution has its own
-//! escrow slot. The ledger releases a slot only once, so no execution is paid twice, however often
-//! the node repeats the payment.
+//! A part does not wait for its payment. What the task owes for it is on a [`Tab`].
 
 mod checkpoints;
-mod disputes;
 mod event;
 mod freeze;
 mod group;
 mod liars;
 mod parts;
 mod progress;
+mod tabs;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use mesh30k_ledger::features::escrow::{Mandate, TaskReceipt};
-use mesh30k_ledger::types::{Hash, NodeId, TimeMs, TxId, Uftns};
+use mesh30k_ledger::types::{Hash, NodeId, TimeMs, Uftns};
 use mesh30k_types::checkpoint::Checkpoint;
 use mesh30k_types::failure::{Failure, FailureCode};
 
-pub use self::disputes::Dispute;
-pub use self::event::{Accepted, Event, Inherited, Settlement, Submission};
+pub use self::event::{Event, Inherited, Submission};
 use self::group::Group;
 pub use self::liars::warning_about_other_tasks;
 use self::parts::PartHistory;
 pub use self::parts::{FreeOrder, PartState, PlacedRun};
 pub use self::progress::LiveRuns;
 use self::progress::Pace;
-use crate::funds::Funds;
+use self::tabs::Tabs;
+pub use self::tabs::{Charge, Invoice, Settlement, Tab, TabId};
 use crate::order::{KEEP_MS, RunId};
 use crate::schedule::CandidateId;
 use crate::status::{
@@ -72,8 +67,7 @@ enum Cancellation {
 /// Everything that the requester's node knows about a task.
 #[derive(Clone, Debug)]
 pub struct TaskRecord {
-    pub funds: Funds,
-    /// What delays the task or its refund, as text that follows "the task is". It is not stored.
+    /// What delays the task or its payments, as text that follows "the task is". It is not stored.
     pub reason: Option<String>,
     failure: Option<Failure>,
     id: Hash,
@@ -113,7 +107,9 @@ pub struct TaskRecord {
     /// An upper bound on what the jobs' model calls have cost. Each call has a bill of its own.
     model_calls_cost: Uftns,
     mandate: Option<Mandate>,
+    /// Its costs include only what the ledger has paid.
     bill: Bill,
+    tabs: Tabs,
     /// The parts whose results this node has neither computed nor checked, with their hosts.
     unverified: BTreeMap<u32, NodeId>,
     liars: BTreeMap<NodeId, FalseReceipt>,
@@ -121,9 +117,6 @@ pub struct TaskRecord {
     distrusted: BTreeSet<NodeId>,
     /// True if a lie in another task makes this task's unverified parts run again.
     repeats_suspect_parts: bool,
-    disputes: BTreeMap<TxId, Dispute>,
-    /// The releases whose refunds the bill has counted.
-    refunded: BTreeSet<TxId>,
     timeline: Vec<TimelineEntry>,
 }
 
@@ -134,7 +127,6 @@ impl TaskRecord {
         let at = submission.at;
         let detail = format!("submitted by {}", submission.payer);
         Self {
-            funds: Funds::default(),
             reason: None,
             failure: None,
             id: spec.id,
@@ -175,8 +167,7 @@ impl TaskRecord {
             liars: BTreeMap::new(),
             distrusted: BTreeSet::new(),
             repeats_suspect_parts: liars::repeats_suspect_parts(submission),
-            disputes: BTreeMap::new(),
-            refunded: BTreeSet::new(),
+            tabs: Tabs::default(),
             timeline: vec![TimelineEntry {
                 at,
                 part: None,
@@ -189,7 +180,6 @@ impl TaskRecord {
     /// Applies an event that happened at `at`. An event that does not fit the part's state is
     /// ignored.
     pub fn apply(&mut self, at: TimeMs, event: Event) {
-        let locked = self.funds.locked();
         match event {
             Event::Note {
                 part,
@@ -259,54 +249,17 @@ impl TaskRecord {
                 Stage::Retried,
                 format!("not started: {failure}"),
             ),
-            Event::EscrowSigned { id, size } => self.funds.on_signed(id, size, at),
-            Event::EscrowOpened { id } => {
-                self.funds.on_opened(&id);
-                let amount = Uftns(self.funds.locked().0.saturating_sub(locked.0));
-                if !amount.is_zero() {
-                    self.note(at, None, Stage::Locked, format!("{amount} in escrow {id}"));
-                }
-            }
-            Event::EscrowClosed { id } => {
-                self.funds.on_closed(&id);
-                let amount = Uftns(locked.0.saturating_sub(self.funds.locked().0));
-                if !amount.is_zero() {
-                    self.note(
-                        at,
-                        None,
-                        Stage::Refunded,
-                        format!("{amount} from escrow {id}"),
-                    );
-                }
-            }
-            Event::FeePaid(fee) => add(&mut self.bill.fees_uftns.0, fee.0),
-            Event::Accepted { part, execution } if self.waiting.contains(&part) => {
-                self.funds.on_promised(&execution.slot);
-                self.keep_winner(at, part, execution.receipt.report.host, None);
-                self.set(
-                    part,
-                    PartState::Accepted {
-                        execution,
-                        releases: Vec::new(),
-                    },
-                );
-            }
-            Event::Accepted { .. } => {}
-            Event::ReleaseSigned { part, tx } => {
-                if let Some(PartState::Accepted { releases, .. }) =
-                    self.parts.get_mut(part as usize)
-                {
-                    releases.push(tx);
-                }
-            }
+            Event::Charged(charge) => self.on_charged(at, &charge),
+            Event::Invoiced { tab, invoice } => self.on_invoiced(&tab, &invoice),
+            Event::EscrowSigned { tab, escrow } => self.on_escrow_signed(at, &tab, escrow),
+            Event::EscrowOpened { tab } => self.on_escrow_opened(&tab),
+            Event::FeePaid(fee) => self.bill.fees_uftns = self.bill.fees_uftns.saturating_add(fee),
             Event::Paid {
-                part,
-                tx,
+                tab,
+                release,
                 settlement,
-            } => self.on_paid(at, part, tx, settlement),
-            Event::Disputed { part } => self.on_disputed(part),
-            Event::Refunded { tx } => self.on_refunded(at, tx),
-            Event::Dropped { part, reason } => self.on_dropped(at, part, reason),
+            } => self.on_paid(at, &tab, release, settlement),
+            Event::PaymentFailed { tab, failure } => self.on_payment_failed(&tab, failure),
             Event::Finished { part, result } => self.on_finished(at, part, result.run, result),
             Event::Cached { part, mut result } => {
                 let origin = result.run.take();
@@ -403,16 +356,6 @@ impl TaskRecord {
         }
     }
 
-    /// Returns the amount that the task may still lock.
-    pub fn room(&self) -> Uftns {
-        Uftns(
-            self.max_cost
-                .0
-                .saturating_sub(self.bill.cost_uftns.0)
-                .saturating_sub(self.funds.locked().0),
-        )
-    }
-
     pub const fn max_cost(&self) -> Uftns {
         self.max_cost
     }
@@ -428,9 +371,8 @@ impl TaskRecord {
 
     pub fn bill(&self) -> Bill {
         Bill {
-            locked_uftns: self.funds.locked(),
             unverified_parts: u32::try_from(self.unverified.len()).unwrap_or(u32::MAX),
-            ..self.bill
+            ..self.bill_with_debts()
         }
     }
 
@@ -536,6 +478,7 @@ impl TaskRecord {
             .chain(&self.warnings)
             .cloned()
             .chain(self.suspect_warnings())
+            .chain(self.debt_warnings())
             .chain(self.version_warning())
             .chain(self.detached_warning())
             .chain(self.checkpoint_warning())
@@ -595,58 +538,6 @@ impl TaskRecord {
         }
     }
 
-    fn on_paid(&mut self, at: TimeMs, part: u32, tx: TxId, settlement: Settlement) {
-        let Some(PartState::Accepted { execution, .. }) = self.parts.get(part as usize).cloned()
-        else {
-            return;
-        };
-        self.funds.on_payment_ended(&execution.slot, true);
-        let cost = settlement.price.total;
-        add(&mut self.bill.cost_uftns.0, cost.0);
-        add(&mut self.bill.royalty_uftns.0, settlement.price.royalty.0);
-        add(
-            &mut self.bill.waived_premium_uftns.0,
-            settlement.waived_premium.0,
-        );
-        add(&mut self.bill.credits_ug, settlement.credits_ug);
-        self.bill.paid_parts = self.bill.paid_parts.saturating_add(1);
-        self.bill.verified_parts = self
-            .bill
-            .verified_parts
-            .saturating_add(execution.is_verified.into());
-        let what = if cost.is_zero() {
-            "free; receipt of".to_owned()
-        } else {
-            format!("{cost} for")
-        };
-        let detail = format!(
-            "{what} node {} in transaction {tx}",
-            execution.receipt.report.host
-        );
-        self.set(
-            part,
-            PartState::Paid {
-                execution,
-                tx,
-                settlement: Box::new(settlement),
-            },
-        );
-        self.note(at, Some(part), Stage::Paid, detail);
-    }
-
-    fn on_dropped(&mut self, at: TimeMs, part: u32, reason: String) {
-        match self.parts.get(part as usize) {
-            Some(PartState::Accepted { execution, .. }) => {
-                self.funds.on_payment_ended(&execution.slot, false);
-                self.bill.add_extra_run(execution.footprint);
-            }
-            Some(PartState::Paid { execution, .. }) => self.bill.add_extra_run(execution.footprint),
-            _ => {}
-        }
-        self.run_again(part);
-        self.note(at, Some(part), Stage::Retried, reason);
-    }
-
     /// `origin` is the run that computed the result, in this task or in an earlier one.
     fn on_finished(&mut self, at: TimeMs, part: u32, origin: Option<PartRun>, result: PartResult) {
         match result.run {
@@ -655,14 +546,10 @@ impl TaskRecord {
                 let is_extra =
                     history.is_some_and(|history| std::mem::replace(&mut history.is_billed, true));
                 self.bill.add_run(&run, is_extra);
-                // A part that was verified before its payment was counted then.
-                let state = self.parts.get(part as usize);
-                let is_counted = matches!(state, Some(PartState::Paid { execution, .. }) if execution.is_verified);
-                let is_newly_verified = run.is_verified && !is_counted;
                 self.bill.verified_parts = self
                     .bill
                     .verified_parts
-                    .saturating_add(is_newly_verified.into());
+                    .saturating_add(run.is_verified.into());
             }
             None => self.note(
                 at,
@@ -745,10 +632,6 @@ impl TaskRecord {
             });
         }
     }
-}
-
-fn add(total: &mut u64, amount: u64) {
-    *total = total.saturating_add(amount);
 }
 
 #[cfg(test)]

@@ -2,13 +2,13 @@
 
 use std::collections::BTreeSet;
 
-use mesh30k_ledger::types::{AgentId, Hash, NodeId, TimeMs, TxId};
+use mesh30k_ledger::types::{AgentId, Hash, NodeId, TimeMs};
 use mesh30k_types::agent_name::AgentName;
 use mesh30k_types::failure::Failure;
 use mesh30k_types::output::Exit;
 use serde::{Deserialize, Serialize};
 
-use super::{Accepted, Event, Settlement, TaskRecord};
+use super::{Event, TaskRecord};
 use crate::order::RunId;
 use crate::schedule::CandidateId;
 use crate::status::{PartResult, PartStatus, Stage, TaskState};
@@ -22,21 +22,10 @@ const GIVEN_UP_MAX: usize = 1_024;
 /// The state of one part.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum PartState {
-    /// The part has no accepted execution. These runs may be in progress, in the order in which
+    /// The part has no result. These runs may be in progress, in the order in which
     /// they were placed.
     Waiting {
         runs: Vec<PlacedRun>,
-    },
-    /// The output is stored. Any of `releases` may have paid for it.
-    Accepted {
-        execution: Box<Accepted>,
-        releases: Vec<TxId>,
-    },
-    /// The execution is paid, but the output may still be encrypted.
-    Paid {
-        execution: Box<Accepted>,
-        tx: TxId,
-        settlement: Box<Settlement>,
     },
     Done(Box<PartResult>),
     /// The part has ended without a result.
@@ -287,7 +276,6 @@ impl TaskRecord {
         host: NodeId,
         agent: Option<AgentId>,
     ) {
-        // A paid part is delivered before its payment, and finishes after it.
         if self.waiting.contains(&part)
             && let Some(history) = self.histories.get_mut(part as usize)
         {
@@ -368,7 +356,7 @@ impl TaskRecord {
         let is_new = self
             .run_on(part, placed.on)
             .is_none_or(|run| run.id != placed.id);
-        // A paid run cannot be followed without its slot, so a later placement replaces it.
+        // A paid run is followed only while the task reserves its price, so a later placement replaces it.
         self.give_up_runs(part, |run| {
             is_new && (run.on == placed.on || run.free.is_none())
         });
@@ -524,7 +512,7 @@ impl TaskRecord {
             self.end_order.push(part);
         }
         if let Some(group) = &mut self.group
-            && matches!(state, PartState::Accepted { .. } | PartState::Done(_))
+            && matches!(state, PartState::Done(_))
         {
             group.delivered.insert(part);
         }

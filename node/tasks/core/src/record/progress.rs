@@ -252,9 +252,7 @@ impl TaskRecord {
     /// Once the task has ended, its open parts no longer wait for anything.
     const fn shown(&self, status: PartStatus) -> PartStatus {
         match status {
-            PartStatus::Queued | PartStatus::Finishing if self.ended.is_some() => {
-                PartStatus::Unfinished
-            }
+            PartStatus::Queued if self.ended.is_some() => PartStatus::Unfinished,
             other => other,
         }
     }
@@ -265,7 +263,6 @@ impl PartState {
     pub(super) fn status(&self) -> PartStatus {
         match self {
             Self::Waiting { .. } => PartStatus::Queued,
-            Self::Accepted { .. } | Self::Paid { .. } => PartStatus::Finishing,
             Self::Done(result) if result.exit == Exit::Stopped => PartStatus::Stopped,
             Self::Done(result) if result.exit.code() == 0 => PartStatus::Done,
             Self::Done(_) | Self::Failed(_) => PartStatus::Failed,

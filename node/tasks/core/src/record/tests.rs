@@ -10,8 +10,6 @@ use mesh30k_types::test_support::{context, key};
 
 use super::*;
 use crate::caller::Caller;
-use crate::funds::{EscrowSize, Need, Step};
-use crate::order::Slot;
 use crate::schedule::CandidateId;
 use crate::spec::{
     AgentQuery, NativeProgram, PartSpec, Program, SpecError, TaskOptions, TaskSpec, Verify,
@@ -22,6 +20,11 @@ use crate::trust::{CERTAIN_PPM, HostOwner, Trust};
 const AT: TimeMs = TimeMs(1);
 const ESCROW: Hash = Hash([9; 32]);
 pub(super) const HOST: NodeId = NodeId(2);
+const TAB: TabId = TabId {
+    host: HOST,
+    agent: AgentId(1),
+    prepaid: None,
+};
 
 pub(crate) fn submission() -> Submission {
     let part = PartSpec {
@@ -64,7 +67,7 @@ pub(crate) fn receipt() -> TaskReceipt {
         module: Hash::ZERO,
         input: Hash::ZERO,
         output: Hash::ZERO,
-        seal: None,
+        runs: 1,
         exit_code: 0,
         fuel: 1,
         tokens: 0,
@@ -80,14 +83,10 @@ pub(crate) fn receipt() -> TaskReceipt {
     report.sign(&context(), &key(1), &key(2))
 }
 
-/// Returns the events of a part that runs on `HOST` and is paid from the slot with the same index.
+/// Returns the events of a part that runs on `HOST` and is then paid alone.
 /// It uses 1 Wh at 100 g/kWh, half of it renewable. Only part 0 has a live intensity and a measured
 /// energy.
 fn paid_part(part: u32, is_verified: bool) -> [Event; 4] {
-    let slot = Slot {
-        escrow: ESCROW,
-        index: part,
-    };
     let output = BlobRef::of(b"out");
     let tx = Hash([part as u8; 32]);
     let (source, energy_method) = match part {
@@ -132,29 +131,24 @@ fn paid_part(part: u32, is_verified: bool) -> [Event; 4] {
         is_verified,
     };
     [
-        Event::Accepted {
+        Event::Charged(Box::new(Charge {
             part,
-            execution: Box::new(Accepted {
-                slot,
-                receipt: receipt(),
-                usage: None,
-                output,
-                is_verified,
-                footprint,
-                deficit_ug: 0,
-                extra_ug: 0,
-            }),
-        },
-        Event::ReleaseSigned { part, tx },
+            attempt: 0,
+            receipt: receipt(),
+            expected: price,
+            cost_max: Uftns(9),
+            saving_ug: 350_000,
+            is_prepaid: false,
+        })),
+        invoiced(1),
         Event::Paid {
-            part,
-            tx,
-            settlement: Settlement {
+            tab: TAB,
+            release: Some(tx),
+            settlement: Some(Settlement {
                 price,
-                footprint,
                 credits_ug: 3,
                 waived_premium: Uftns(5),
-            },
+            }),
         },
         Event::Finished {
             part,
@@ -167,73 +161,84 @@ fn paid_part(part: u32, is_verified: bool) -> [Event; 4] {
     ]
 }
 
-fn replay(events: impl IntoIterator<Item = Event>) -> TaskRecord {
-    let size = EscrowSize {
-        amount: Uftns(10),
+/// Begins the payment of the oldest `runs` charges.
+fn invoiced(runs: u32) -> Event {
+    let mut receipt = receipt();
+    receipt.report.runs = runs;
+    receipt.report.price = Uftns(7 * u64::from(runs));
+    let invoice = Box::new(Invoice {
+        receipt,
         reserve: Uftns(2),
-        slots: 3,
-    };
-    let opening = [
-        Event::EscrowSigned { id: ESCROW, size },
-        Event::EscrowOpened { id: ESCROW },
-    ];
-    let mut record = TaskRecord::new(&submission());
-    opening
-        .into_iter()
-        .chain(events)
-        .for_each(|event| record.apply(AT, event));
-    record
+        deficit_ug: 0,
+        extra_ug: 0,
+    });
+    Event::Invoiced { tab: TAB, invoice }
+}
+
+fn replay(events: impl IntoIterator<Item = Event>) -> TaskRecord {
+    record_of(&submission(), events)
+}
+
+/// Returns the events of a part whose result came on credit.
+fn unpaid_part(part: u32) -> [Event; 2] {
+    let [charged, .., finished] = paid_part(part, false);
+    [charged, finished]
 }
 
 #[test]
-fn restart_at_any_point_neither_reruns_an_accepted_part_nor_reuses_its_slot() {
-    for written in 1..=4 {
-        let mut record = replay(paid_part(0, false).into_iter().take(written));
-        assert!(!record.waiting().contains(&0));
-        let need = Need {
-            least: Uftns(1),
-            wanted: Uftns(1),
-        };
-        let step = record
-            .funds
-            .step(need, Uftns::ZERO, 2, |_| Ok(Uftns::ZERO), AT)
-            .unwrap();
-        assert_eq!(
-            step,
-            Step::Take(
-                Slot {
-                    escrow: ESCROW,
-                    index: 1
-                },
-                Uftns(10)
-            )
-        );
-    }
-}
-
-#[test]
-fn part_counts_as_verified_once_whether_it_is_rerun_before_or_after_its_payment() {
-    for (is_verified_before, is_verified_after, expected) in
-        [(false, false, 0), (false, true, 1), (true, true, 1)]
-    {
-        let [accepted, signed, paid, _] = paid_part(0, is_verified_before);
-        let [.., finished] = paid_part(0, is_verified_after);
-        assert_eq!(
-            replay([accepted, signed, paid, finished])
-                .bill()
-                .verified_parts,
-            expected
-        );
-    }
-}
-
-#[test]
-fn repeated_payment_is_billed_once() {
-    let [accepted, signed, paid, _] = paid_part(0, false);
-    let bill = replay([accepted.clone(), accepted, signed, paid.clone(), paid]).bill();
+fn repeated_delivery_and_repeated_payment_are_billed_once() {
+    let [charged, invoiced, paid, _] = paid_part(0, false);
+    let bill = replay([charged.clone(), invoiced, paid.clone(), charged, paid]).bill();
     assert_eq!(
-        (bill.paid_parts, bill.cost_uftns, bill.locked_uftns),
-        (1, Uftns(7), Uftns(24))
+        (bill.paid_parts, bill.cost_uftns, bill.owed_uftns),
+        (1, Uftns(7), Uftns::ZERO)
+    );
+}
+
+#[test]
+fn debts_count_against_the_limit_until_one_payment_settles_them() {
+    let mut record = replay([0, 1, 2].map(unpaid_part).concat());
+    assert_eq!(
+        (record.bill().cost_uftns, record.room()),
+        (Uftns(21), Uftns(973))
+    );
+
+    let escrow = ESCROW;
+    record.apply(AT, invoiced(2));
+    record.apply(AT, Event::EscrowSigned { tab: TAB, escrow });
+    record.apply(AT, Event::EscrowOpened { tab: TAB });
+    assert_eq!(
+        (record.bill().locked_uftns, record.room()),
+        (Uftns(16), Uftns(973))
+    );
+
+    let paid = Event::Paid {
+        tab: TAB,
+        release: Some(ESCROW),
+        settlement: None,
+    };
+    record.apply(AT, paid);
+    assert_eq!(
+        (record.bill().owed_uftns, record.room()),
+        (Uftns(7), Uftns(977))
+    );
+    let payments: Vec<_> = record
+        .results()
+        .map(|(_, it)| it.run.unwrap().payment)
+        .collect();
+    assert_eq!(payments[..2], [Some(ESCROW); 2]);
+}
+
+#[test]
+fn debt_that_was_given_up_is_named() {
+    let failure = Failure::budget("no funds");
+    let mut record = replay(unpaid_part(0));
+    record.apply(AT, Event::PaymentFailed { tab: TAB, failure });
+    assert!(record.warnings().is_empty());
+    record.apply(AT, Event::Settled);
+    assert_eq!(
+        record.warnings(),
+        ["this node could not pay node 2 its 0.000007 FTNS: no funds"]
     );
 }
 
@@ -251,24 +256,21 @@ fn bill_adds_up_the_parts_and_states_the_least_accurate_sources() {
     assert_eq!(bill.energy_method, Some(EnergyMethod::Tdp));
 }
 
+fn footprint() -> Option<Footprint> {
+    let [.., Event::Finished { result, .. }] = paid_part(0, false) else {
+        panic!("the last event is the result")
+    };
+    result.run?.footprint
+}
+
 #[test]
 fn extra_runs_add_to_the_emissions_but_not_to_the_baseline() {
     let events = paid_part(0, false);
-    let Event::Accepted { execution, .. } = &events[0] else {
-        panic!("{events:?}")
-    };
     let verified = vec![Event::ExtraRun {
-        footprint: execution.footprint,
+        footprint: footprint(),
     }];
-    let dropped = |count: usize| {
-        let mut written = events[..count].to_vec();
-        written.push(Event::Dropped {
-            part: 0,
-            reason: String::new(),
-        });
-        written
-    };
-    for before in [verified, dropped(1), dropped(3), dropped(4)] {
+    let lost = [events.as_slice(), &[Event::OutputLost { part: 0 }]].concat();
+    for before in [verified, lost] {
         let bill = replay(before.into_iter().chain(events.clone())).bill();
         assert_eq!(
             (bill.extra_runs, bill.extra_energy_mj, bill.extra_carbon_ug),
@@ -283,22 +285,26 @@ fn extra_runs_add_to_the_emissions_but_not_to_the_baseline() {
 
 #[test]
 fn deficit_of_a_verification_lasts_until_parts_have_saved_as_much() {
-    let events = paid_part(0, true);
-    let Event::Accepted { execution, .. } = &events[0] else {
-        panic!("{events:?}")
-    };
-    let at_home = execution.footprint.map(|it| Footprint {
+    let at_home = footprint().map(|it| Footprint {
         carbon_ug: it.baseline_ug,
         ..it
     });
     let mut record = replay([Event::ExtraRun { footprint: at_home }]);
-    assert_eq!(record.bill().deficit_ug(), 400_000);
+    assert_eq!(record.deficit_ug(), 400_000);
+
+    // What a part saves is credited with its payment, and so does not count before.
+    let mut owing = record.clone();
+    for event in unpaid_part(0) {
+        owing.apply(AT, event);
+    }
+    assert_eq!(owing.deficit_ug(), 400_000);
+
     // Each part saves 350,000 ug, and is paid with 3 ug of credits.
     for (part, deficit_ug) in [(0, 50_003), (1, 0)] {
         for event in paid_part(part, false) {
             record.apply(AT, event);
         }
-        assert_eq!(record.bill().deficit_ug(), deficit_ug);
+        assert_eq!(record.deficit_ug(), deficit_ug);
     }
 }
 
@@ -353,11 +359,25 @@ fn record_of(submission: &Submission, events: impl IntoIterator<Item = Event>) -
 #[test]
 fn lie_in_another_task_reruns_the_unverified_parts_of_a_running_task() {
     let submission = wasi_submission(Verify::Sampled);
-    let events = [paid_part(0, true), paid_part(1, false)].concat();
+    let run = |part, is_verified| {
+        let placed = Event::Placed {
+            part,
+            on: CandidateId {
+                host: HOST,
+                agent: None,
+            },
+            work: Hash::ZERO,
+            attempt: 0,
+            free: None,
+            detail: String::new(),
+        };
+        [&[placed][..], &paid_part(part, is_verified)].concat()
+    };
+    let events = [run(0, true), run(1, false)].concat();
     for at in 1..=events.len() {
         let mut record = record_of(&submission, events[..at].to_vec());
         // A task that has only a verified result needs no notice.
-        assert_eq!(record.relies_on(HOST), at != 4);
+        assert_eq!(record.relies_on(HOST), at != 5);
         assert!(!record.relies_on(NodeId(3)));
 
         record.apply(AT, DISTRUSTED);
@@ -585,7 +605,7 @@ fn deferral_must_be_longer_than_the_timeout() {
 }
 
 #[test]
-fn cancelled_task_shows_why_its_refund_waits_until_it_is_settled() {
+fn cancelled_task_shows_why_its_payment_waits_until_it_is_settled() {
     let submission = submission();
     let mut record = TaskRecord::new(&submission);
     record.apply(
@@ -902,50 +922,6 @@ fn hosts_and_signatures_are_limited() {
         spec.check(),
         Err(SpecError::TooMany { count: 33, .. })
     ));
-}
-
-#[test]
-fn dispute_outlives_its_part_and_its_refund_leaves_the_bill_once() {
-    let mut record = TaskRecord::new(&submission());
-    let is_finish = |event: &Event| matches!(event, Event::Finished { .. });
-    for event in paid_part(0, false)
-        .into_iter()
-        .chain(paid_part(1, false))
-        .filter(|event| !is_finish(event))
-    {
-        record.apply(AT, event);
-    }
-    let tx = Hash([0; 32]);
-    record.apply(AT, Event::Disputed { part: 0 });
-    record.apply(AT, Event::Disputed { part: 1 });
-    record.apply(
-        AT,
-        Event::Dropped {
-            part: 1,
-            reason: String::new(),
-        },
-    );
-    assert_eq!(
-        (record.disputes().count(), record.bill().cost_uftns),
-        (2, Uftns(14))
-    );
-    // A retry disputes a part again if it is still paid.
-    for event in [
-        Event::Refunded { tx },
-        Event::Disputed { part: 0 },
-        Event::Refunded { tx },
-    ] {
-        record.apply(AT, event);
-    }
-    assert_eq!(
-        (record.disputes().count(), record.bill().cost_uftns),
-        (1, Uftns(7))
-    );
-    assert_eq!(
-        (record.bill().royalty_uftns, record.bill().credits_ug),
-        (Uftns(2), 3)
-    );
-    assert_eq!(record.bill().waived_premium_uftns, Uftns(5));
 }
 
 #[test]

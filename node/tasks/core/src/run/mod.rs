@@ -29,7 +29,8 @@
 //! - A run ends only by itself, or by a command of its requester, or [`KEEP_MS`] after it was last
 //!   wanted. The exceptions are runs that waste the host: orphans, and held runs without a start
 //!   time.
-//! - A result is stored, and stays until its requester releases it or pays for it.
+//! - A result is stored, and stays until its requester releases it.
+//! - A paid result is delivered only on credit or after its payment, and is charged once.
 //! - A host starts a run only for [`Command::Order`], which a link never repeats once it knows that
 //!   the host has the run.
 
@@ -41,10 +42,11 @@ pub use self::host::{
     Admitted, Billing, HostAction, HostRuns, Limits, RunAtRisk, RunEvent, RunRef, Terms,
 };
 pub use self::link::{
-    CallError, Link, OnSilence, Outcome, Pace, Patience, Phase, Plan, Request, Surroundings, View,
+    CallError, Link, OnSilence, Outcome, Pace, Patience, Phase, Plan, Request, RunCommand,
+    Surroundings, View,
 };
 pub use self::protocol::{
-    Applied, COMMANDS_MAX, Changes, Command, Commands, Cursor, Epoch, Funds, Report, Session,
+    Applied, COMMANDS_MAX, Changes, Command, Commands, Cursor, Delivery, Epoch, Report, Session,
     StartTimes, Started, Status, Superseded, Watch,
 };
 pub use crate::order::KEEP_MS;

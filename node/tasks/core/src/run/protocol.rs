@@ -2,11 +2,14 @@
 //! delivery of a result.
 
 use borsh::{BorshDeserialize, BorshSerialize};
+use mesh30k_ledger::features::escrow::{TaskReceipt, TaskReport};
+use mesh30k_ledger::keys::Signature;
 use mesh30k_ledger::types::Uftns;
 use mesh30k_types::failure::Failure;
 use mesh30k_types::time::MeshTimeUs;
 
-use crate::order::{Order, RunId, Slot};
+use crate::attached::Usage;
+use crate::order::RunId;
 
 /// Maximum number of runs that one request may name.
 pub const COMMANDS_MAX: usize = 512;
@@ -24,19 +27,12 @@ pub struct Epoch(pub u64);
 #[derive(Clone, Copy, Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize)]
 pub struct Superseded(pub Session);
 
-/// The slot that pays for a run, and the highest price that it pays.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize)]
-pub struct Funds {
-    pub slot: Slot,
-    pub limit: Uftns,
-}
-
 /// What a requester wants of one run. After any command but `Release`, the host reports the run.
 #[derive(Clone, Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize)]
 pub enum Command<O> {
     /// Starts the run. If the host has it already, this is an `Amend`.
     Order(O),
-    /// Replaces the funds of a run. It never starts one.
+    /// Replaces the price limit of a run. It never starts one.
     Amend(O),
     /// Asks for a report.
     Follow,
@@ -98,9 +94,8 @@ pub struct Changes<D> {
 #[derive(Clone, Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize)]
 pub struct Report<D> {
     pub run: RunId,
-    /// The funds of the host's latest order for a paid run. `NeedsFunds` and `Finished` refer to
-    /// them.
-    pub funds: Option<Funds>,
+    /// The price limit of the host's latest order for a paid run. The status refers to it.
+    pub limit: Option<Uftns>,
     /// Set once a held run has started.
     pub start: Option<Started>,
     /// Changes whenever the host has news about the run's checkpoints. It is 0 before the first.
@@ -120,13 +115,35 @@ pub enum Status<D> {
     },
     /// The held run needs only its start time.
     Ready,
-    /// The run has reached the limit of its funds. It continues with a limit of at least this
-    /// amount.
+    /// The run has reached its price limit. It continues with a limit of at least this amount.
     NeedsFunds(Uftns),
+    /// The result exceeds the requester's credit. The delivery has the receipt, but no output.
+    Withheld(D),
     Finished(D),
     Failed(Failure),
     /// The program has not started, and never will.
     Withdrawn,
+}
+
+/// A finished run: its report, and the source `S` of its output.
+#[derive(Clone, Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize)]
+pub struct Delivery<S> {
+    pub report: TaskReport,
+    /// The signatures of the host and the agent. Only a paid run and another node's WASI job have
+    /// them, because only their receipts can be paid or refuted.
+    pub signatures: Option<(Signature, Signature)>,
+    /// The billed token counts. Set only for language models.
+    pub usage: Option<Usage>,
+    /// `None` while the host withholds the output.
+    pub output: Option<S>,
+    /// The size of the output archive.
+    pub output_bytes: u64,
+    /// Time spent fetching the inputs, in microseconds.
+    pub fetch_us: u64,
+    /// Time spent compiling the module, in microseconds.
+    pub compile_us: u64,
+    /// The measured CPU time of a native run, in microseconds. It is 0 for other work.
+    pub cpu_us: u64,
 }
 
 /// The start of a held run, as its host observed it.
@@ -143,12 +160,15 @@ pub struct Started {
 #[derive(Clone, Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize)]
 pub struct StartTimes(pub Vec<(RunId, MeshTimeUs)>);
 
-impl From<&Order> for Funds {
-    fn from(order: &Order) -> Self {
-        Self {
-            slot: order.slot,
-            limit: order.limit,
-        }
+impl<S> Delivery<S> {
+    /// Returns the signed report.
+    pub fn receipt(&self) -> Option<TaskReceipt> {
+        let (host_signature, agent_signature) = self.signatures?;
+        Some(TaskReceipt {
+            report: self.report,
+            host_signature,
+            agent_signature,
+        })
     }
 }
 
@@ -215,12 +235,15 @@ impl<D> Report<D> {
             Status::Finished(result) => {
                 deliver(result).map_or_else(Status::Failed, Status::Finished)
             }
+            Status::Withheld(result) => {
+                deliver(result).map_or_else(Status::Failed, Status::Withheld)
+            }
             Status::Failed(failure) => Status::Failed(failure),
             Status::Withdrawn => Status::Withdrawn,
         };
         Report {
             run: self.run,
-            funds: self.funds,
+            limit: self.limit,
             start: self.start,
             checkpoint_version: self.checkpoint_version,
             status,

@@ -1,12 +1,13 @@
 //! The host's table and a link, driven by hand: limits, retention, overtaken messages and the start
 //! of a gang.
 
-use mesh30k_ledger::types::{Hash, NodeId, TimeMs, Uftns};
+use mesh30k_ledger::types::{AccountId, Hash, Height, NodeId, TimeMs, Uftns};
+use mesh30k_payments::{Credit, CreditLimits, Income};
 use mesh30k_types::agent_name::AgentName;
 use mesh30k_types::failure::FailureCode;
 use mesh30k_types::time::MeshTimeUs;
 
-use crate::order::{IN_PROGRESS_MAX, RunId, Slot};
+use crate::order::{IN_PROGRESS_MAX, RunId};
 use crate::run::host::limits::{FREE_RUNS_MAX, PLACE_BYTES, RUNS_PER_FREE_PLACE};
 use crate::run::host::{ORPHAN_MS, UNWANTED_MS};
 use crate::run::*;
@@ -22,16 +23,13 @@ const FREE: Terms = Terms {
     argument_bytes: 0,
     is_held: false,
 };
-const FUNDS: Funds = Funds {
-    slot: Slot {
-        escrow: Hash::ZERO,
-        index: 0,
-    },
-    limit: Uftns(1),
-};
+const ACCOUNT: AccountId = AccountId([1; 20]);
+/// An account may owe one result.
+const PRICE: Uftns = CreditLimits::PUBLIC.borrowed;
 const PAID: Terms = Terms {
     billing: Billing::Paid {
-        funds: FUNDS,
+        account: ACCOUNT,
+        limit: PRICE,
         is_job: false,
     },
     ..FREE
@@ -44,7 +42,7 @@ const PATIENT: Patience = Patience {
     is_awaited: false,
 };
 const PLAN: Plan = Plan {
-    funds: None,
+    limit: None,
     order_bytes: 1_000,
     patience: PATIENT,
     pace: None,
@@ -72,7 +70,7 @@ struct Table {
 impl Table {
     fn with_runs(parts: usize) -> Self {
         let mut table = Self {
-            runs: HostRuns::new(0),
+            runs: HostRuns::new(0, Credit::new(CreditLimits::PUBLIC, Height(0))),
             from: NODE,
             session: Session(1),
             sequence: 0,
@@ -114,7 +112,13 @@ impl Table {
     }
 
     fn finish(&mut self, part: usize, output_bytes: u64) {
-        self.event(part, RunEvent::Finished { output_bytes });
+        self.event(
+            part,
+            RunEvent::Finished {
+                output_bytes,
+                price: PRICE,
+            },
+        );
     }
 
     fn has(&self, part: usize) -> bool {
@@ -125,13 +129,9 @@ impl Table {
     fn watch_for(&mut self, span_ms: u64) {
         for _ in 0..span_ms / 10_000 {
             self.now = self.now.plus_ms(10_000);
-            let watch = Watch {
-                session: self.session,
-                after: None,
-                hold_ms: 0,
-                bytes_max: 0,
-            };
-            self.runs.on_watch(self.from, &watch, self.now).unwrap();
+            self.runs
+                .on_watch(self.from, &self.watch(), self.now)
+                .unwrap();
             self.runs.sweep(self.now);
         }
     }
@@ -160,6 +160,23 @@ impl Table {
             }
         }
         requests
+    }
+
+    fn watch(&self) -> Watch {
+        Watch {
+            session: self.session,
+            after: None,
+            hold_ms: 0,
+            bytes_max: u32::MAX,
+        }
+    }
+
+    /// Returns the parts whose outputs the requester can get.
+    fn delivered(&mut self) -> Vec<u32> {
+        let changes = self.runs.changes(NODE, &self.watch(), self.now).unwrap();
+        let reports = changes.reports.iter();
+        let finished = reports.filter(|report| matches!(report.status, Status::Finished(_)));
+        finished.map(|report| report.run.part).collect()
     }
 
     fn actions(&mut self) -> Vec<HostAction<()>> {
@@ -240,7 +257,7 @@ fn held_run_gets_one_start_time_and_reports_its_start_with_its_result() {
     table.serve(&mut link);
     assert_eq!(link.view(id(0)).unwrap().phase, Phase::Ready);
     for at_us in [500, 600] {
-        link.start_at(id(0), MeshTimeUs(at_us));
+        link.command(id(0), RunCommand::StartAt(MeshTimeUs(at_us)), table.now);
         table.serve(&mut link);
     }
     assert_eq!(
@@ -272,7 +289,7 @@ fn held_run_that_has_failed_is_not_ready_and_takes_no_start_time() {
     for event in [RunEvent::Running, RunEvent::Ready, frozen, RunEvent::Ready] {
         table.runs.on_event(run, event, table.now);
     }
-    link.start_at(id(0), MeshTimeUs(500));
+    link.command(id(0), RunCommand::StartAt(MeshTimeUs(500)), table.now);
     table.serve(&mut link);
     assert!(matches!(
         link.view(id(0)).unwrap().outcome,
@@ -311,7 +328,7 @@ fn release_that_overtakes_its_order_stops_only_that_attempt() {
 #[test]
 fn kept_run_does_not_hold_its_order() {
     let order = std::rc::Rc::new(());
-    let mut runs = HostRuns::new(0);
+    let mut runs = HostRuns::new(0, Credit::new(CreditLimits::PUBLIC, Height(0)));
     for sequence in 1..=2 {
         let commands = vec![(
             id(0),
@@ -334,7 +351,10 @@ fn kept_run_does_not_hold_its_order() {
     }
     runs.on_event(
         runs.find(NODE, id(0)).unwrap(),
-        RunEvent::Finished { output_bytes: 1 },
+        RunEvent::Finished {
+            output_bytes: 1,
+            price: Uftns::ZERO,
+        },
         TimeMs(0),
     );
     while runs.next_action().is_some() {}
@@ -468,6 +488,44 @@ fn results_whose_releases_were_lost_neither_block_nor_displace_a_wanted_one() {
 }
 
 #[test]
+fn results_beyond_the_credit_wait_for_a_payment_which_counts_once() {
+    let mut table = Table::with_runs(0);
+    for part in 0..4 {
+        table.order(part, PAID);
+        table.finish(part, 1);
+    }
+    assert_eq!(table.delivered(), [0]);
+
+    let income = |height| Income {
+        account: ACCOUNT,
+        amount: PRICE,
+        release: Hash::ZERO,
+        height: Height(height),
+    };
+    let prepaid = table.runs.find(NODE, id(3));
+    for _ in 0..2 {
+        table.runs.on_paid(income(1), prepaid, table.now);
+        assert_eq!(table.delivered(), [0, 3]);
+    }
+
+    // The second payment ends the debt, and both together have earned the credit for one result.
+    table.runs.on_paid(income(2), None, table.now);
+    assert_eq!(table.delivered(), [0, 3, 1, 2]);
+}
+
+#[test]
+fn watch_waits_a_round_trip_for_the_result_of_a_run_that_was_just_accepted() {
+    let mut table = Table::with_runs(1);
+    table.event(0, RunEvent::Running);
+    assert_eq!(
+        table.runs.batch_delay_ms(NODE, &table.watch(), 80),
+        Some(80)
+    );
+    table.finish(0, 1);
+    assert_eq!(table.runs.batch_delay_ms(NODE, &table.watch(), 80), Some(0));
+}
+
+#[test]
 fn unpaid_result_gives_way_after_an_hour() {
     let mut table = Table::with_runs(0);
     table.order(0, PAID);
@@ -502,7 +560,7 @@ fn result_expires_after_seven_days_even_across_a_restart() {
             serial: 1,
         },
         FREE,
-        1,
+        (1, Uftns::ZERO),
         KEEP_MS - 1_000,
         TimeMs(0),
     );

@@ -35,9 +35,12 @@ const QUEUE_WAIT_MS: u64 = 1_000;
 /// A task waits this long for a preferred candidate that only refuses, and then also uses the next
 /// best.
 const PREFERENCE_WAIT_MS: u64 = 10_000;
-/// A slot gets short parts for about this much time, but at most this many.
-const BATCH_MS: u64 = 100;
-const BATCH_PARTS_MAX: u64 = 32;
+/// A slot gets short parts for about this much time, plus as many round trips as pass between a
+/// result and the arrival of the next order.
+const WINDOW_MS: u64 = 100;
+const WINDOW_ROUND_TRIPS: u64 = 3;
+/// Even an empty part takes a slot for about this long.
+const PART_MS_MIN: u64 = 3;
 
 /// Identifies a candidate: a host's sandbox, or one attached agent.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -102,6 +105,8 @@ struct Load {
     running: u32,
     /// Moving average of the run time of this task's parts.
     part_ms: Option<u64>,
+    /// The same as the host has reported it. Unlike an observed time, it excludes the queue.
+    reported_ms: Option<u64>,
     paused_until: TimeMs,
     /// The first refusal since the candidate's last result.
     refusing_since: Option<TimeMs>,
@@ -147,7 +152,7 @@ impl Scheduler {
         self
     }
 
-    /// Sets whether a candidate that works for free may get many short parts at once.
+    /// Sets whether a candidate may get many short parts at once.
     #[must_use]
     pub const fn with_batches(mut self, has_batches: bool) -> Self {
         self.has_batches = has_batches;
@@ -240,6 +245,13 @@ impl Scheduler {
         );
         load.refusing_since = None;
         self.slowest_ms = self.slowest_ms.max(Some(total_ms));
+    }
+
+    /// Records the run time that a candidate has reported for a result.
+    pub fn on_reported(&mut self, id: CandidateId, run_ms: u64) {
+        let load = self.loads.entry(id).or_default();
+        let average_ms = load.reported_ms.map_or(run_ms, |ms| ms.midpoint(run_ms));
+        load.reported_ms = Some(average_ms);
     }
 
     /// Records that a candidate was busy or unreachable. It gets no part for a moment.
@@ -341,16 +353,15 @@ impl Scheduler {
 
     /// Returns how many parts a candidate may have. Each slot gets a second part, whose input is
     /// fetched while the first one runs. It gets more short parts, so that they can be ordered,
-    /// synced and released in batches.
+    /// synced and released in batches, and so that a distant host does not wait for the network.
     fn room(&self, candidate: &Candidate) -> u32 {
-        let part_ms = self
-            .load(candidate)
-            .part_ms
-            .filter(|_| self.has_batches && candidate.rate.is_zero());
-        let batch = part_ms
-            .and_then(|part_ms| BATCH_MS.checked_div(part_ms.max(1)))
-            .unwrap_or(0);
-        let per_slot = batch.clamp(2, BATCH_PARTS_MAX) as u32;
+        let in_transit_ms = candidate.latency_ms.saturating_mul(WINDOW_ROUND_TRIPS);
+        let window_ms = WINDOW_MS.saturating_add(in_transit_ms);
+        let batch = match self.load(candidate).reported_ms {
+            Some(part_ms) if self.has_batches => window_ms.div_ceil(part_ms.max(PART_MS_MIN)),
+            _ => 0,
+        };
+        let per_slot = u32::try_from(batch.max(2)).unwrap_or(u32::MAX);
         candidate
             .slots
             .saturating_mul(per_slot)

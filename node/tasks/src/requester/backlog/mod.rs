@@ -138,7 +138,7 @@ impl BacklogHandle {
         }
     }
 
-    /// Starts the driver of a cancelled task if it is waiting, so that it ends and is refunded.
+    /// Starts the driver of a cancelled task if it is waiting, so that it ends and is settled.
     pub(super) fn on_cancelled(&self, sequence: u64) {
         self.send(Command::Cancel(sequence));
     }
@@ -195,7 +195,7 @@ impl HeldTurn {
     }
 
     /// Frees the class for its next task while this one is settled. A paid task keeps its turn, as
-    /// it has escrows.
+    /// it may still owe money.
     pub(super) fn keep_if_paid(self) -> Option<Self> {
         (self.turn == Turn::Paid).then_some(self)
     }

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use mesh30k_ledger::types::NodeId;
 use mesh30k_runtime::supervise::spawn;
+use mesh30k_tasks_core::record::Submission;
 use mesh30k_tasks_core::run::CallError;
 use mesh30k_tasks_core::schedule::CandidateId;
 use mesh30k_tasks_core::spec::Program;
@@ -13,7 +14,7 @@ use mesh30k_types::failure::Failure;
 use tokio::time::sleep;
 
 use crate::requester::context::Context;
-use crate::requester::funding::Funding;
+use crate::requester::shared_task::SharedTask;
 use crate::wire::{OfferFor, Reservation, ReservationId, ReservationState, UnreserveRequest};
 
 /// The shortest interval between two polls, for a host that does not hold them.
@@ -64,11 +65,39 @@ impl Drop for HeldReservation {
 
 /// Queues on a host for one part like those of the task, and returns when it is granted.
 pub(super) async fn wait_for_grant(
-    Funding { context, task }: Funding,
+    SharedTask { context, task }: SharedTask,
     on: CandidateId,
     id: ReservationId,
 ) -> Result<(), CallError> {
-    let spec = &task.submission().spec;
+    let reservation = reservation_for(&task.submission(), on, id)?;
+    drop(task);
+    loop {
+        let pause = sleep(POLL_PAUSE);
+        if poll(&context, on.host, &reservation).await? {
+            return Ok(());
+        }
+        pause.await;
+    }
+}
+
+/// Sends a reservation whose order follows at once. A second poll could arrive after the run, and
+/// would then create the reservation again.
+pub(super) async fn reserve_once(
+    SharedTask { context, task }: SharedTask,
+    on: CandidateId,
+    id: ReservationId,
+) -> Result<(), CallError> {
+    let reservation = reservation_for(&task.submission(), on, id)?;
+    drop(task);
+    poll(&context, on.host, &reservation).await.map(drop)
+}
+
+fn reservation_for(
+    submission: &Submission,
+    on: CandidateId,
+    id: ReservationId,
+) -> Result<Reservation, Failure> {
+    let spec = &submission.spec;
     let (program, memory_bytes) = match (&spec.program, on.agent) {
         (Program::Wasm(wasm), _) => (
             OfferFor::Wasm(wasm.module),
@@ -79,25 +108,16 @@ pub(super) async fn wait_for_grant(
         (Program::Native(native), _) => (OfferFor::Native(native.requirements()), 0),
         (Program::Agent(_), Some(agent)) => (OfferFor::Agent(agent), 0),
         (Program::Agent(_), None) => {
-            return Err(Failure::internal("the candidate for a call names no agent").into());
+            return Err(Failure::internal("the candidate for a call names no agent"));
         }
     };
-    let purpose = spec.options.purpose.unwrap_or_default();
-    let reservation = Reservation {
+    Ok(Reservation {
         id,
-        token: task.submission().token_name,
+        token: submission.token_name,
         program,
         memory_bytes,
-        purpose,
-    };
-    drop(task);
-    loop {
-        let pause = sleep(POLL_PAUSE);
-        if poll(&context, on.host, &reservation).await? {
-            return Ok(());
-        }
-        pause.await;
-    }
+        purpose: spec.options.purpose.unwrap_or_default(),
+    })
 }
 
 async fn poll(

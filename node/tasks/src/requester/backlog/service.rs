@@ -16,11 +16,11 @@ use mesh30k_tasks_core::schedule::CandidateId;
 use mesh30k_types::failure::{Failure, FailureCode};
 use tokio::time::sleep;
 
-use super::reservation::{HeldReservation, wait_for_grant};
+use super::reservation::{HeldReservation, reserve_once, wait_for_grant};
 use super::{Admission, Command, Commands, HeldTurn};
 use crate::requester::context::Context;
-use crate::requester::funding::Funding;
 use crate::requester::queue_state::{QueueState, SharedReason};
+use crate::requester::shared_task::SharedTask;
 use crate::requester::stored_task::StoredTask;
 use crate::requester::survey::{Survey, Surveyor};
 use crate::requester::task::Task;
@@ -61,7 +61,8 @@ struct Service {
     /// The freeze of the whole mesh that has stopped their timeouts.
     freeze: Option<Failure>,
     classes: BTreeMap<Class, Shared>,
-    reservations: BTreeMap<u64, (HeldReservation, AbortHandle)>,
+    /// Each with the handle that stops its polls, if it is polled repeatedly.
+    reservations: BTreeMap<u64, (HeldReservation, Option<AbortHandle>)>,
     steps: FuturesUnordered<BoxFuture<'static, Step>>,
 }
 
@@ -117,6 +118,11 @@ impl Service {
                     on,
                     sequence,
                 } => self.reserve(reservation, on, sequence),
+                Action::ReserveAhead {
+                    reservation,
+                    on,
+                    sequence,
+                } => self.reserve_ahead(reservation, on, sequence),
                 Action::Release { reservation, .. } => _ = self.take_reservation(reservation),
                 Action::Start { sequence, turn } => started.extend(self.start(sequence, turn)),
                 Action::Expire { sequence } => expired.push(sequence),
@@ -308,7 +314,7 @@ impl Service {
         let Some(waiting) = self.waiting.get(&sequence) else {
             return;
         };
-        let Funding { context, task } = waiting.task.0.clone();
+        let SharedTask { context, task } = waiting.task.0.clone();
         self.steps.push(Box::pin(async move {
             let submission = &task.submission();
             let survey = Surveyor {
@@ -349,18 +355,27 @@ impl Service {
                 .map(move |answer| answer.map_or(Step::Released, |it| Step::Answered(id, it)))
                 .boxed(),
         );
-        self.reservations.insert(
-            id,
-            (
-                HeldReservation::new(Arc::clone(&self.context), on, ReservationId(id)),
-                stop,
-            ),
-        );
+        let held = HeldReservation::new(Arc::clone(&self.context), on, ReservationId(id));
+        self.reservations.insert(id, (held, Some(stop)));
+    }
+
+    fn reserve_ahead(&mut self, id: u64, on: CandidateId, sequence: u64) {
+        let Some(waiting) = self.waiting.get(&sequence) else {
+            return;
+        };
+        tracing::debug!(sequence, host = %on.host, "ordering on an idle host before its grant");
+        let answer = reserve_once(waiting.task.0.clone(), on, ReservationId(id));
+        self.steps
+            .push(answer.map(move |answer| Step::Answered(id, answer)).boxed());
+        let held = HeldReservation::new(Arc::clone(&self.context), on, ReservationId(id));
+        self.reservations.insert(id, (held, None));
     }
 
     fn take_reservation(&mut self, id: u64) -> Option<HeldReservation> {
         let (held, stop) = self.reservations.remove(&id)?;
-        stop.abort();
+        if let Some(stop) = stop {
+            stop.abort();
+        }
         Some(held)
     }
 

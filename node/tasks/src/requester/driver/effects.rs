@@ -1,98 +1,93 @@
-//! The effects of a driver in a node. Attempts, payments and syncs are futures, which end as
-//! [`Step`]s.
+//! The effects of a driver in a node. Slow ones are futures, which end as [`Step`]s.
 
 use std::collections::BTreeMap;
 use std::ops::{Deref, DerefMut};
+use std::sync::Arc;
 
 use futures::future::{AbortHandle, BoxFuture, FutureExt as _, abortable};
-use futures::stream::{FuturesUnordered, StreamExt as _};
-use mesh30k_ledger::types::{AgentId, NodeId, TimeMs};
+use futures::stream::FuturesUnordered;
+use mesh30k_blobs::Lease;
+use mesh30k_ledger::features::carbon::Footprint;
+use mesh30k_ledger::features::escrow::{TaskReceipt, TaskReport};
+use mesh30k_ledger::types::{AgentId, Hash, NodeId, TimeMs};
 use mesh30k_runtime::clock::{monotonic, monotonic_us};
-use mesh30k_tasks_core::driver::{
-    AttemptError, AttemptId, AttemptSpec, Effects, Interruption, Observation,
-};
+use mesh30k_tasks_core::driver::{self, AttemptId, AttemptSpec, Effects, Stored};
 use mesh30k_tasks_core::order::RunId;
 use mesh30k_tasks_core::recent_failures::RecentFailures;
-use mesh30k_tasks_core::record::{Accepted, Event, TaskRecord};
-use mesh30k_tasks_core::schedule::CandidateId;
+use mesh30k_tasks_core::record::{Event, TaskRecord};
+use mesh30k_tasks_core::run::{Plan, RunCommand, View};
+use mesh30k_tasks_core::run_energy::RunEnergy;
 use mesh30k_tasks_core::status::{PartResult, Stage};
 use mesh30k_types::failure::Failure;
 use mesh30k_types::time::MeshTimeUs;
 
-use crate::requester::attempt::{Attempt, FreeRun, Obtained, UnpaidRun};
 use crate::requester::backlog::HeldReservation;
-use crate::requester::funding::Funding;
-use crate::requester::payment::Payment;
+use crate::requester::inputs::RunInputs;
+use crate::requester::links::{ChangedAttempts, Follower};
+use crate::requester::shared_task::SharedTask;
 use crate::requester::survey::Survey;
-use crate::requester::unsynced::UnsyncedResults;
-use crate::services::now;
+use crate::services::{blocking, now};
+use crate::wire::{DeliveredOutput, Delivery};
+
+pub(super) type Completion = driver::Completion<RunInputs, Lease>;
 
 /// Something that the driver was waiting for.
 pub(super) enum Step {
     Surveyed(Survey),
-    Attempted(AttemptId, Result<Obtained, AttemptError>),
-    Paid(u32, Option<CandidateId>, Result<(), Failure>),
-    Synced,
+    Completed(Box<Completion>),
+    Cancelled,
 }
 
 pub(super) struct NodeEffects<'a> {
     pub(super) steps: FuturesUnordered<BoxFuture<'static, Step>>,
-    funding: &'a Funding,
+    pub(super) shared: &'a SharedTask,
     /// The resources that a host holds for the first attempt.
     grant: Option<HeldReservation>,
-    aborts: BTreeMap<AttemptId, AbortHandle>,
-    unsynced: UnsyncedResults,
-    is_syncing: bool,
+    /// Cancels the latest effect of each attempt.
+    in_progress: BTreeMap<AttemptId, AbortHandle>,
+    pub(super) changed: Arc<ChangedAttempts>,
 }
 
 impl<'a> NodeEffects<'a> {
-    pub(super) fn new(funding: &'a Funding, grant: Option<HeldReservation>) -> Self {
+    pub(super) fn new(shared: &'a SharedTask, grant: Option<HeldReservation>) -> Self {
         Self {
             steps: FuturesUnordered::new(),
-            funding,
+            shared,
             grant,
-            aborts: BTreeMap::new(),
-            unsynced: UnsyncedResults::default(),
-            is_syncing: false,
+            in_progress: BTreeMap::new(),
+            changed: Arc::default(),
         }
     }
 
-    /// Forgets an attempt whose outcome the driver has handled.
-    pub(super) fn forget(&mut self, attempt: AttemptId) {
-        self.aborts.remove(&attempt);
-        self.funding.task.attempts.remove(attempt);
+    /// Starts an effect of the whole task.
+    pub(super) fn start<F>(&self, effect: impl FnOnce(SharedTask) -> F)
+    where
+        F: Future<Output = Completion> + Send + 'static,
+    {
+        let step = effect(self.shared.clone()).map(|done| Step::Completed(Box::new(done)));
+        self.steps.push(step.boxed());
     }
 
-    /// Starts to sync the new results, unless a sync is in progress.
-    pub(super) fn sync_results(&mut self) {
-        if !self.is_syncing && !self.unsynced.is_empty() {
-            self.is_syncing = true;
-            let commit = std::mem::take(&mut self.unsynced).commit(self.funding.clone());
-            self.steps.push(commit.map(|()| Step::Synced).boxed());
-        }
-    }
-
-    pub(super) const fn on_synced(&mut self) {
-        self.is_syncing = false;
-    }
-
-    /// Waits until all results are synced. Dropping a sync in progress would release its runs too
-    /// early.
-    pub(super) async fn sync_last_results(&mut self) {
-        while self.is_syncing {
-            if matches!(self.steps.next().await, Some(Step::Synced) | None) {
-                self.on_synced();
-            }
-        }
-        std::mem::take(&mut self.unsynced)
-            .commit(self.funding.clone())
-            .await;
+    /// Starts an effect that [`Effects::cancel`] can stop.
+    fn start_for<F>(
+        &mut self,
+        spec: &AttemptSpec,
+        effect: impl FnOnce(SharedTask, AttemptSpec) -> F,
+    ) where
+        F: Future<Output = Completion> + Send + 'static,
+    {
+        let (effect, abort) = abortable(effect(self.shared.clone(), spec.clone()).boxed());
+        let step =
+            effect.map(|done| done.map_or(Step::Cancelled, |it| Step::Completed(Box::new(it))));
+        self.steps.push(step.boxed());
+        self.in_progress.insert(spec.attempt_id(), abort);
     }
 }
 
 impl Effects for NodeEffects<'_> {
-    type FreeRun = FreeRun;
-    type UnpaidRun = UnpaidRun;
+    type Inputs = RunInputs;
+    type Source = DeliveredOutput;
+    type Output = Lease;
 
     fn now(&self) -> TimeMs {
         monotonic()
@@ -103,11 +98,11 @@ impl Effects for NodeEffects<'_> {
     }
 
     fn mesh_time(&self) -> MeshTimeUs {
-        self.funding.context.services.mesh.now()
+        self.shared.context.services.mesh.now()
     }
 
     fn last_sync_ms(&self) -> u64 {
-        self.funding.task.last_sync_ms()
+        self.shared.task.last_sync_ms()
     }
 
     fn random(&mut self) -> u64 {
@@ -116,101 +111,164 @@ impl Effects for NodeEffects<'_> {
     }
 
     fn name_of(&self, node: NodeId) -> String {
-        self.funding.context.name_of(node)
+        self.shared.context.name_of(node)
     }
 
     fn freeze_of(&self, agent: Option<AgentId>) -> Option<Failure> {
-        self.funding.context.executor.kill_switch.freeze_of(agent)
+        self.shared.context.executor.kill_switch.freeze_of(agent)
     }
 
     fn recent_failures(&self) -> impl DerefMut<Target = RecentFailures> {
-        self.funding.context.recent_failures()
+        self.shared.context.recent_failures()
     }
 
     fn record(&self) -> impl Deref<Target = TaskRecord> {
-        self.funding.task.record()
+        self.shared.task.record()
     }
 
     fn log(&mut self, event: Event) {
-        self.funding.task.log(event);
+        self.shared.task.log(event);
     }
 
     fn note(&mut self, part: u32, stage: Stage, detail: String) {
-        self.funding.task.note(part, stage, detail);
+        self.shared.task.note(part, stage, detail);
+    }
+
+    fn mark_sent(&mut self, part: u32) {
+        self.shared.task.mark_sent(part);
     }
 
     fn mark_refused(&mut self, part: u32, failure: &Failure) {
-        self.funding.task.mark_refused(part, failure);
+        self.shared.task.mark_refused(part, failure);
     }
 
-    fn start(&mut self, spec: AttemptSpec) {
+    fn finish(&mut self, part: u32, result: PartResult, output: &Lease, is_free: bool) {
+        self.shared.finish(part, result, output.clone(), is_free);
+    }
+
+    fn sync_journal(&mut self) {
+        self.start(async |shared| {
+            let synced = shared.task.sync().await;
+            Completion::JournalSynced(synced.map_err(|error| Failure::internal(error.to_string())))
+        });
+    }
+
+    fn sync_results(&mut self, mut outputs: Vec<Lease>) {
+        outputs.sort_by_key(|output| output.blob().hash);
+        outputs.dedup_by_key(|output| output.blob().hash);
+        self.start(async move |SharedTask { context, task }| {
+            let synced = blocking(move || {
+                context.services.blobs.sync_all(&outputs)?;
+                let synced = task.journal.sync();
+                synced.map_err(|error| Failure::internal(error.to_string()))
+            })
+            .await;
+            if let Err(error) = &synced {
+                tracing::warn!(%error, "cannot sync results to disk; their hosts keep them");
+            }
+            Completion::ResultsSynced(synced)
+        });
+    }
+
+    fn prepare(&mut self, spec: &AttemptSpec) {
         let on = spec.target.candidate.id;
-        let id = (spec.id.part, on);
-        let state = self.funding.task.attempts.add(id);
         let grant = self.grant.take().filter(|grant| grant.on == on);
-        let attempt = Attempt {
-            funding: self.funding.clone(),
-            spec,
-            grant,
-            state,
-        };
-        let (attempt, abort) = abortable(attempt.run());
-        let step = attempt
-            .map(move |outcome| Step::Attempted(id, outcome.unwrap_or(Err(AttemptError::Aborted))));
-        self.steps.push(step.boxed());
-        self.aborts.insert(id, abort);
+        self.start_for(spec, async move |shared, spec| {
+            Completion::Prepared(spec.attempt_id(), shared.prepare(&spec, grant).await)
+        });
     }
 
-    fn observe(&self, attempt: AttemptId) -> Observation {
-        self.funding
-            .task
-            .attempts
-            .get(attempt)
-            .map(|state| state.observe())
-            .unwrap_or_default()
+    fn order(
+        &mut self,
+        spec: &AttemptSpec,
+        inputs: &mut RunInputs,
+        plan: Plan,
+        age_ms: Option<u64>,
+    ) {
+        let (order, origin) = self.shared.order(spec, inputs, plan.limit);
+        let follower = Follower {
+            order,
+            origin,
+            attempt: spec.attempt_id(),
+            changed: Arc::clone(&self.changed),
+        };
+        self.shared.context.order(spec.id, follower, plan, age_ms);
     }
 
-    fn interrupt(&mut self, attempt: AttemptId, how: Interruption) {
-        let Some((state, abort)) = self
-            .funding
-            .task
-            .attempts
-            .get(attempt)
-            .zip(self.aborts.get(&attempt))
-        else {
-            return;
-        };
-        match how {
-            Interruption::Withdraw => state.withdrawal.notify_one(),
-            Interruption::Stop => state.stop.cancel(),
-            Interruption::Abort => abort.abort(),
+    fn view(&self, host: NodeId, run: RunId) -> Option<View<Arc<Delivery>>> {
+        self.shared.context.view(host, run)
+    }
+
+    fn command(&mut self, host: NodeId, run: RunId, command: RunCommand) {
+        tracing::debug!(part = run.part, %host, ?command, "steering a run");
+        self.shared.context.command(host, run, command);
+    }
+
+    fn copy_checkpoint(&mut self, spec: &AttemptSpec, inputs: &RunInputs, is_needed: bool) {
+        let fetched = Arc::clone(&inputs.fetched_checkpoint);
+        self.start_for(spec, async move |shared, spec| {
+            let is_stopped = if is_needed {
+                shared.copy_checkpoint(&spec, &fetched).await
+            } else {
+                shared.ask_for_checkpoint(&spec).await.map(|_| false)
+            };
+            Completion::CheckpointCopied(spec.attempt_id(), is_stopped)
+        });
+    }
+
+    fn is_sampled(&mut self, report: &TaskReport) -> Result<bool, Failure> {
+        self.shared.is_sampled(report)
+    }
+
+    fn verify(&mut self, spec: &AttemptSpec, inputs: &RunInputs, receipt: &TaskReceipt) {
+        inputs.on_delivered();
+        let blobs = inputs.blobs.clone();
+        let receipt = *receipt;
+        self.start_for(spec, async move |shared, spec| {
+            Completion::Verified(
+                spec.attempt_id(),
+                shared.verify(&spec, &blobs, &receipt).await,
+            )
+        });
+    }
+
+    fn fetch(&mut self, spec: &AttemptSpec, inputs: &RunInputs, source: &DeliveredOutput) {
+        inputs.on_delivered();
+        let source = source.clone();
+        self.start_for(spec, async move |shared, spec| {
+            Completion::Fetched(spec.attempt_id(), shared.fetch(&spec, source).await)
+        });
+    }
+
+    fn store_failure(
+        &mut self,
+        spec: &AttemptSpec,
+        code: u8,
+        stderr: &str,
+    ) -> Result<Stored<Lease>, Failure> {
+        self.shared.store_failure(spec, code, stderr)
+    }
+
+    fn cancel(&mut self, attempt: AttemptId) {
+        if let Some(effect) = self.in_progress.remove(&attempt) {
+            effect.abort();
         }
     }
 
-    fn count_lost(&mut self, (part, on): AttemptId) {
-        if let Some(state) = self.funding.task.attempts.get((part, on)) {
-            self.funding.count_lost_attempt(on.host, &state);
-        }
+    fn report_forgery(&mut self, receipt: &TaskReceipt, found: Hash) {
+        self.shared.report_forgery(receipt, found);
     }
 
-    fn release(&mut self, host: NodeId, id: RunId) {
-        self.funding.context.release(host, id);
+    fn footprint(&self, report: &TaskReport, energy_mj: u64) -> Option<Footprint> {
+        let grid = (report.host, report.intensity_mg_per_kwh);
+        let payer = self.shared.task.submission().payer;
+        self.shared
+            .context
+            .services
+            .footprint(energy_mj, grid, &payer)
     }
 
-    fn finish(&mut self, part: u32, result: PartResult, FreeRun { output, run }: FreeRun) {
-        self.funding.finish(part, result, output.clone());
-        self.unsynced.add(output, run);
-    }
-
-    fn pay(&mut self, part: u32, unpaid: Option<(CandidateId, Box<Accepted>, UnpaidRun)>) {
-        let (on, obtained) = unpaid
-            .map(|(on, execution, run)| (on, (execution, run)))
-            .unzip();
-        let payment = Payment {
-            funding: self.funding.clone(),
-            part,
-        };
-        self.steps
-            .push(async move { Step::Paid(part, on, payment.complete(obtained).await) }.boxed());
+    fn count_lost(&mut self, host: NodeId, energy: RunEnergy) {
+        self.shared.count_lost_attempt(host, energy);
     }
 }

@@ -17,7 +17,7 @@ impl DriverLoop<'_> {
     /// In a private mesh, parts start anyway, because their hosts keep the results until there is
     /// room.
     pub(super) fn disk_obstacle(&self) -> Option<Failure> {
-        let context = &self.funding.context;
+        let context = &self.shared.context;
         let may_wait = !context.services.kind().is_membership_closed()
             && self.task.submission().spec.is_patient()
             && !self.task.submission().spec.options.is_group();
@@ -32,7 +32,7 @@ impl DriverLoop<'_> {
         let names = |hosts: BTreeSet<NodeId>| {
             hosts
                 .into_iter()
-                .map(|host| self.funding.context.name_of(host))
+                .map(|host| self.shared.context.name_of(host))
                 .collect::<Vec<_>>()
                 .join(", ")
         };
@@ -40,7 +40,6 @@ impl DriverLoop<'_> {
         let program = &spec.program;
         let has_environment =
             matches!(program, Program::Native(native) if native.environment.is_some());
-        let is_frozen = matches!(progress, Progress::Frozen(_));
         let is_gathering = self.task.record().is_gathering();
         let reason = match progress {
             Progress::Frozen(freeze) => Some(format!("waiting for a thaw: {freeze}")),
@@ -75,14 +74,12 @@ impl DriverLoop<'_> {
                 Some(format!("waiting for {} to answer again", names(hosts)))
             }
             Progress::Working => {
-                let obstacle = self.task.attempts.obstacle();
-                obstacle.map(|obstacle| format!("waiting to collect a result: {obstacle}"))
+                let obstacle = self.driver.obstacle_to_collection();
+                let reason = obstacle.map(|it| format!("waiting to collect a result: {it}"));
+                reason.or_else(|| self.driver.payment_delay())
             }
         };
-        // A payment gives its own reason.
-        if is_frozen || self.driver.dispatcher.paying().is_empty() {
-            self.task.set_reason(reason);
-        }
+        self.task.set_reason(reason);
     }
 
     /// Returns the hosts that a gang waits for.

@@ -8,7 +8,7 @@ use mesh30k_tasks_core::backlog::Turn;
 
 use super::DriverLoop;
 use super::effects::Step;
-use crate::requester::funding::Funding;
+use crate::requester::shared_task::SharedTask;
 use crate::requester::survey::{Survey, Surveyor};
 
 /// The state of a task's own surveys.
@@ -75,7 +75,7 @@ impl DriverLoop<'_> {
     /// Tells clients and the backlog once the task has started, and the backlog once its parts are
     /// placed.
     pub(super) fn report_start(&mut self, has_result: bool) {
-        let has_started = has_result || self.task.attempts.has_started();
+        let has_started = has_result || self.driver.has_started();
         let is_gathering = self.task.record().is_gathering();
         let is_news = has_started && !is_gathering && self.task.mark_started();
         let Some(turn) = &mut self.turn else { return };
@@ -94,7 +94,7 @@ impl DriverLoop<'_> {
 
     /// The first survey does not wait for slow hosts.
     fn start_survey(&self, breadth: Breadth) {
-        let Funding { context, task } = self.funding.clone();
+        let SharedTask { context, task } = self.shared.clone();
         let is_quick = self.surveys == Surveys::First;
         self.driver.effects.steps.push(Box::pin(async move {
             let surveyor = Surveyor {

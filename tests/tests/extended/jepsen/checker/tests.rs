@@ -60,7 +60,6 @@ impl Run {
                 totals,
                 balances_uftns: supply.0,
                 received_uftns: 1_000,
-                ..Money::default()
             },
             ..Observations::default()
         };
@@ -176,7 +175,6 @@ fn money_is_conserved_and_jobs_are_paid_once() {
     finds(&[Anomaly::Money], |run| {
         run.observed.money.received_uftns = 2_000
     });
-    finds(&[Anomaly::Money], |run| run.observed.money.earned_uftns = 1);
     finds(&[Anomaly::FalseAccusation], |run| {
         run.observed.tasks[0].accused_hosts = 1
     });

@@ -69,7 +69,7 @@ pub(super) fn budget_pauses_and_results_are_reused(scene: &Scene) {
     let statement = audit.so_far();
     let tasks = scene.user.tasks().len();
     assert_eq!(
-        (statement.payments.len(), statement.cost_uftns()),
+        (statement.runs(), statement.cost_uftns()),
         (6, done.cost_uftns.0)
     );
 

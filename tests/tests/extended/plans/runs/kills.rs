@@ -1,7 +1,6 @@
 //! SIGKILL at random points of a run. The oracles are the ledger, the agent's witness file and the
 //! test's own arithmetic.
 
-use std::collections::BTreeSet;
 use std::fmt::Write as _;
 use std::thread::sleep;
 use std::time::Duration;
@@ -66,18 +65,13 @@ pub(super) fn survive(scene: &mut Scene, rounds: u32, kills: u32) {
     );
 
     let statement = audit.so_far();
-    let jobs: BTreeSet<_> = statement
-        .payments
-        .iter()
-        .map(|payment| payment.receipt.report.input)
-        .collect();
     let paid = (rounds * PAID_PER_ROUND) as usize;
     assert_eq!(
-        (statement.payments.len(), jobs.len(), row.cost_uftns.0),
-        (paid, paid, statement.cost_uftns())
+        (statement.runs(), row.cost_uftns.0),
+        (paid, statement.cost_uftns())
     );
     println!(
-        "{kills} kills, {} steps, {paid} payments, {}; answers: {answers:?}",
+        "{kills} kills, {} steps, {paid} paid runs, {}; answers: {answers:?}",
         4 * rounds,
         row.cost_uftns
     );

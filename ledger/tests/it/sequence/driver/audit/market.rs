@@ -169,13 +169,13 @@ impl Auditor {
         if item == Item::Credits {
             self.move_credits(seller, buyer, quantity);
         }
-        self.share_revenue(&op.listing, price, true);
+        self.share_revenue(&op.listing, price, 1);
     }
 
-    fn share_revenue(&mut self, id: &Hash, revenue: i128, is_citation: bool) {
+    fn share_revenue(&mut self, id: &Hash, revenue: i128, citations: i128) {
         let mut kept = revenue;
         for (ancestor, ppm) in self.offers[id].shares.clone() {
-            self.offer(&ancestor).citations += i128::from(is_citation);
+            self.offer(&ancestor).citations += citations;
             self.earn(&ancestor, revenue * ppm / MILLION);
             kept -= revenue * ppm / MILLION;
             self.reach("ancestor paid");
@@ -216,12 +216,13 @@ impl Auditor {
         id: &Hash,
         [requester, host]: [AccountId; 2],
         [base, royalty, fees]: [i128; 3],
+        runs: i128,
     ) {
         let offer = self.offer(id);
         let is_agent = matches!(offer.item, Item::Agent(_));
         let is_use = requester != offer.seller && (!is_agent || host == offer.seller);
         if is_use {
-            offer.runs += 1;
+            offer.runs += runs;
             offer.earned += if is_agent { base } else { 0 };
             offer.buyers.entry(requester).or_default().fees += fees;
             self.reach(if is_agent {
@@ -230,6 +231,6 @@ impl Auditor {
                 "listed program run"
             });
         }
-        self.share_revenue(id, royalty, is_use);
+        self.share_revenue(id, royalty, if is_use { runs } else { 0 });
     }
 }

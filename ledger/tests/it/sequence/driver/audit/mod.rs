@@ -243,9 +243,6 @@ impl Auditor {
             DueEvent::FreezeEnded { scope } => self.clock.is_frozen &= *scope != Scope::Global,
             // The auditor predicts unbondings without these events, and `end` pays the dividends.
             DueEvent::Unbonded { .. } | DueEvent::DividendPaid { .. } => {}
-            DueEvent::LockedPaymentPaid { .. } | DueEvent::LockedPaymentRefunded { .. } => {
-                panic!("audit: no receipt has a seal")
-            }
             DueEvent::Failed { due, rejection } => panic!("audit: {due:?} failed: {rejection}"),
             DueEvent::QuarterEnded { .. } | DueEvent::DividendLapsed { .. } => self.quarter(event),
         }

@@ -65,6 +65,7 @@ impl Auditor {
                 &listing,
                 [opener, worker],
                 [base, royalty, unrecoverable / 2],
+                report.runs.into(),
             );
         }
         self.give_back(

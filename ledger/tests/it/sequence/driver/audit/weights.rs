@@ -22,7 +22,6 @@ pub(super) fn weight(op: &Operation) -> i128 {
         Operation::EscrowCancel(_) => 10,
         Operation::ProveFalseReceipt(op) => 100 + 10 * op.attestations.len() as i128,
         Operation::EscrowRelease(_) => 30,
-        Operation::RevealKeys(op) => 3 * op.keys.len() as i128,
         Operation::RegisterHost(batch) => 30 + 15 * batch.agents.len() as i128,
         Operation::UpdateAgents(batch) => 10 + 3 * batch.agents.len() as i128,
         Operation::Propose(op) => 50 + stored(encode(op).len()),

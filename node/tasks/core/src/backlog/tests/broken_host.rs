@@ -27,7 +27,7 @@ fn simulate(count: u64, gap_ms: u64, programs: [(u64, u8); 2], full_ms: u64) -> 
     let mut recent = RecentFailures::default();
     let mut requester = Requester::new([], |_| Hosts::Free {
         ranked: vec![host(0), host(1)],
-        has_room: true,
+        load: HostLoad::HasRoom,
     });
     let mut arrivals = (0..count).peekable();
     let mut drivers = BTreeMap::new();
@@ -79,13 +79,8 @@ fn simulate(count: u64, gap_ms: u64, programs: [(u64, u8); 2], full_ms: u64) -> 
                 totals.runs[node] += 1;
                 let dispatcher = drivers.get_mut(&sequence).unwrap();
                 let times_ms = (run_ms, dispatcher.on_attempt_ended(0, on, now));
-                let verdict = dispatcher.on_result(
-                    (0, on),
-                    Some(&Exit::Code(code)),
-                    times_ms,
-                    &mut recent,
-                    now,
-                );
+                let verdict =
+                    dispatcher.on_result((0, on), &Exit::Code(code), times_ms, &mut recent, now);
                 ended.extend((verdict == Verdict::Final).then_some((sequence, code)));
             }
         }

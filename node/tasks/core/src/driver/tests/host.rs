@@ -1,26 +1,44 @@
 //! A simulated host: the real table of runs, with modelled programs and a modelled disk.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
-use mesh30k_ledger::types::{Hash, NodeId, TimeMs, Uftns};
+use mesh30k_ledger::features::escrow::TaskReport;
+use mesh30k_ledger::types::{AccountId, Hash, Height, NodeId, TimeMs, TxId, Uftns};
+use mesh30k_payments::simulated_ledger::receipt;
+use mesh30k_payments::{Credit, CreditLimits, Income};
+use mesh30k_types::blob::BlobRef;
 use mesh30k_types::failure::Failure;
 use mesh30k_types::output::Exit;
 
-use super::{Bug, Fault, Kind, ME, Oracle, STEP_MS, Setup, Weather};
-use crate::order::{RunId, Slot};
+use super::{Fault, Kind, ME, Oracle, STEP_MS, Setup, Weather};
+use crate::driver::Stored;
+use crate::order::{RunId, job_price};
 use crate::run::{
-    Admitted, Applied, Billing, Changes, Commands, Funds, HostAction, HostRuns, Limits, RunEvent,
-    RunRef, StartTimes, Started, Superseded, Terms, Watch,
+    self, Admitted, Applied, Billing, Changes, Commands, HostAction, HostRuns, Limits, Report,
+    RunEvent, RunRef, StartTimes, Started, Status, Superseded, Terms, Watch,
 };
 
+/// A paid job costs about one for each second.
+pub(super) const RATE: Uftns = Uftns(10);
+const FUEL_PER_MS: u64 = 100_000;
+const PROGRESS_EVERY_MS: u64 = 10_000;
+/// A host delivers about half a minute of work on credit.
+const CREDIT: CreditLimits = CreditLimits {
+    borrowed: Uftns(30),
+    pool: Uftns(30),
+    earned: Uftns(100),
+};
+const ACCOUNT: AccountId = AccountId([1; 20]);
 const LIMITS: Limits = Limits {
     result_bytes: 1 << 30,
     sandbox_slots: 2,
 };
 const OUTPUT_BYTES: u64 = 50_000;
 
-/// An order has only its funds, because the id names the part.
-pub(super) type Order = Option<Funds>;
+/// An order has only its price limit, because the id names the part.
+pub(super) type Order = Option<Uftns>;
+pub(super) type Delivery = run::Delivery<Output>;
 
 /// A request with its number.
 pub(super) enum Message {
@@ -31,20 +49,23 @@ pub(super) enum Message {
 
 pub(super) enum Answer {
     Applied(Result<Applied, Superseded>),
-    Changes(Result<Changes<Delivery>, Superseded>),
+    Changes(Result<Changes<Arc<Delivery>>, Superseded>),
     StartTimes,
 }
 
+/// The output of one execution.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct Delivery {
+pub(super) struct Output {
     pub(super) execution: usize,
+    pub(super) host: NodeId,
+    pub(super) run: RunId,
     pub(super) exit: Exit,
-    pub(super) ran_ms: u64,
+    ran_ms: u64,
 }
 
 #[derive(Clone, Debug)]
 struct Process {
-    funds: Order,
+    limit: Order,
     stage: Stage,
 }
 
@@ -58,7 +79,7 @@ enum Stage {
         is_terminated: bool,
     },
     Exited {
-        delivery: Delivery,
+        output: Output,
         store_at_ms: Option<u64>,
     },
 }
@@ -77,9 +98,33 @@ pub(super) struct Host<'a> {
     answers: Vec<(u64, Answer)>,
 }
 
-/// A paid job costs one for each second.
-const fn price(ran_ms: u64) -> Uftns {
-    Uftns(ran_ms / 1_000 + 1)
+impl Output {
+    pub(super) fn of(execution: usize, exit: Exit, oracle: &Oracle) -> Self {
+        let facts = oracle.executions[execution];
+        Self {
+            execution,
+            host: facts.host,
+            run: facts.id,
+            exit,
+            ran_ms: facts.ran_ms,
+        }
+    }
+
+    pub(super) fn stored(self) -> Stored<Self> {
+        let blob = BlobRef {
+            hash: Hash::ZERO,
+            size: OUTPUT_BYTES,
+        };
+        Stored {
+            blob,
+            exit: self.exit.clone(),
+            output: self,
+        }
+    }
+}
+
+fn price(ran_ms: u64) -> Uftns {
+    job_price(RATE, ran_ms * FUEL_PER_MS)
 }
 
 impl<'a> Host<'a> {
@@ -171,9 +216,26 @@ impl<'a> Host<'a> {
         self.act(oracle);
     }
 
-    /// The requester has shown a payment.
-    pub(super) fn on_paid(&mut self, slot: Slot, work: Hash, oracle: &mut Oracle) {
-        self.table().on_paid(ME, slot, work);
+    /// The requester shows the payment with this index on the ledger.
+    pub(super) fn on_paid(
+        &mut self,
+        release: TxId,
+        index: usize,
+        paid: &TaskReport,
+        oracle: &mut Oracle,
+    ) {
+        let income = Income {
+            account: ACCOUNT,
+            amount: paid.price,
+            release,
+            height: Height(index as u64 + 1),
+        };
+        let prepaid = self.processes.iter().find(|(_, process)| {
+            matches!(&process.stage, Stage::Exited { output, .. } if report(output, self.setup) == *paid)
+        });
+        let prepaid = prepaid.map(|(run, _)| *run);
+        let now = self.now();
+        self.table().on_paid(income, prepaid, now);
         self.act(oracle);
     }
 
@@ -183,23 +245,25 @@ impl<'a> Host<'a> {
             return Vec::new();
         };
         let is_due = |(_, watch, until_ms): &mut (u64, Watch, u64)| {
-            *until_ms <= now.0 || table.batch_delay_ms(ME, watch).is_some()
+            *until_ms <= now.0 || table.batch_delay_ms(ME, watch, 0).is_some()
         };
         let due: Vec<_> = self.watches.extract_if(.., is_due).collect();
         for (number, watch, _) in due {
             let changes = table
                 .changes(ME, &watch, now)
                 .map(|Changes { cursor, reports }| {
-                    let deliver = |run| match &self.processes[&run].stage {
-                        Stage::Exited { delivery, .. } => Ok(delivery.clone()),
-                        stage => panic!("a run is reported as finished, but it is {stage:?}"),
+                    let deliver = |report: Report<RunRef>| {
+                        let is_withheld = matches!(report.status, Status::Withheld(_));
+                        report.deliver(|run| match &self.processes[&run].stage {
+                            Stage::Exited { output, .. } => {
+                                Ok(Arc::new(delivery(output, is_withheld, self.setup)))
+                            }
+                            stage => panic!("a run is reported as finished, but it is {stage:?}"),
+                        })
                     };
                     Changes {
                         cursor,
-                        reports: reports
-                            .into_iter()
-                            .map(|report| report.deliver(deliver))
-                            .collect(),
+                        reports: reports.into_iter().map(deliver).collect(),
                     }
                 });
             self.answers.push((number, Answer::Changes(changes)));
@@ -209,15 +273,22 @@ impl<'a> Host<'a> {
 
     fn boot(&mut self, oracle: &mut Oracle) {
         self.uptime_ms = 0;
-        self.table = Some(HostRuns::new(oracle.now_ms * 1_000));
-        if self.setup.has(Bug::HostForgetsResults) {
+        self.table = Some(HostRuns::new(
+            oracle.now_ms * 1_000,
+            Credit::new(CREDIT, Height(oracle.payments as u64)),
+        ));
+        if self.setup.forgets_results {
             return;
         }
         for (run, process) in self.disk.clone() {
-            let terms = self.terms(process.funds);
-            self.table().restore(run, terms, OUTPUT_BYTES, 0, TimeMs(0));
+            let terms = self.terms(process.limit);
+            let Stage::Exited { output, .. } = &process.stage else {
+                panic!("only results are stored")
+            };
+            let price = report(output, self.setup).price;
+            self.table()
+                .restore(run, terms, (OUTPUT_BYTES, price), 0, TimeMs(0));
             self.processes.insert(run, process);
-            self.check_funds(run, oracle);
             oracle.reach("a result was restored");
         }
     }
@@ -254,7 +325,7 @@ impl<'a> Host<'a> {
     }
 
     fn advance(&mut self, run: RunRef, weather: &Weather, oracle: &mut Oracle) {
-        let Process { funds, stage } = self.process(run).clone();
+        let Process { limit, stage } = self.process(run).clone();
         match stage {
             Stage::Held if weather.has(Fault::Freeze) => {
                 self.report(run, RunEvent::Failed(Failure::frozen("drill")))
@@ -264,12 +335,17 @@ impl<'a> Host<'a> {
                 execution,
                 is_terminated,
             } => {
-                let ran_ms = &mut oracle.executions[execution].ran_ms;
-                let is_paused = funds.is_some_and(|funds| price(*ran_ms) > funds.limit);
-                if !is_paused && !weather.has(Fault::Freeze) {
-                    *ran_ms += STEP_MS;
+                let facts = &mut oracle.executions[execution];
+                if weather.has(Fault::Freeze) {
+                    facts.frozen_ms += STEP_MS;
+                } else if limit.is_none_or(|limit| price(facts.ran_ms) <= limit) {
+                    facts.ran_ms += STEP_MS;
                 }
-                let ran_ms = *ran_ms;
+                let ran_ms = facts.ran_ms;
+                if ran_ms.is_multiple_of(PROGRESS_EVERY_MS) && self.setup.is_wasi() {
+                    let fuel = ran_ms * FUEL_PER_MS;
+                    self.report(run, RunEvent::Progress { fuel });
+                }
                 let exit = if is_terminated {
                     Some(Exit::Stopped)
                 } else if self.setup.broken == Some(self.node) {
@@ -278,35 +354,30 @@ impl<'a> Host<'a> {
                     (ran_ms >= self.setup.parts_ms[run.id.part as usize]).then_some(Exit::Code(0))
                 };
                 if let Some(exit) = exit {
-                    let delivery = Delivery {
-                        execution,
-                        exit,
-                        ran_ms,
+                    let output = Output::of(execution, exit, oracle);
+                    let finished = RunEvent::Finished {
+                        output_bytes: OUTPUT_BYTES,
+                        price: report(&output, self.setup).price,
                     };
                     self.process(run).stage = Stage::Exited {
-                        delivery,
+                        output,
                         store_at_ms: None,
                     };
-                    self.report(
-                        run,
-                        RunEvent::Finished {
-                            output_bytes: OUTPUT_BYTES,
-                        },
-                    );
+                    self.report(run, finished);
                 }
-                self.check_funds(run, oracle);
+                self.check_limit(run, oracle);
             }
             Stage::Exited {
-                delivery,
+                output,
                 store_at_ms,
             } => {
                 if store_at_ms.is_some_and(|at_ms| at_ms <= self.uptime_ms)
                     && !weather.has(Fault::FullDisk(self.node))
                 {
                     let stored = Process {
-                        funds,
+                        limit,
                         stage: Stage::Exited {
-                            delivery,
+                            output,
                             store_at_ms: None,
                         },
                     };
@@ -318,24 +389,17 @@ impl<'a> Host<'a> {
         }
     }
 
-    /// Pauses a paid job or seals its result, as its funds allow.
-    fn check_funds(&mut self, run: RunRef, oracle: &Oracle) {
-        let Process {
-            funds: Some(funds),
-            stage,
-        } = self.process(run).clone()
-        else {
-            return;
-        };
-        let (least, has_exited) = match stage {
-            Stage::Queued | Stage::Held => return,
-            Stage::Running { execution, .. } => (price(oracle.executions[execution].ran_ms), false),
-            Stage::Exited { delivery, .. } => (price(delivery.ran_ms), true),
-        };
-        if least > funds.limit {
-            self.report(run, RunEvent::Unfunded { funds, least });
-        } else if has_exited {
-            self.report(run, RunEvent::Sealed(funds));
+    /// Pauses a paid job that has reached its limit.
+    fn check_limit(&mut self, run: RunRef, oracle: &Oracle) {
+        if let Process {
+            limit: Some(limit),
+            stage: Stage::Running { execution, .. },
+        } = *self.process(run)
+        {
+            let least = price(oracle.executions[execution].ran_ms);
+            if least > limit {
+                self.report(run, RunEvent::Unfunded { limit, least });
+            }
         }
     }
 
@@ -348,18 +412,18 @@ impl<'a> Host<'a> {
                     .get_mut(&run)
                     .map(|process| &mut process.stage),
             ) {
-                (HostAction::Execute(funds), None) => {
+                (HostAction::Execute(limit), None) => {
                     self.processes.insert(
                         run,
                         Process {
-                            funds,
+                            limit,
                             stage: Stage::Queued,
                         },
                     );
                 }
-                (HostAction::Amend(funds), Some(_)) => {
-                    self.process(run).funds = funds;
-                    self.check_funds(run, oracle);
+                (HostAction::Amend(limit), Some(_)) => {
+                    self.process(run).limit = limit;
+                    self.check_limit(run, oracle);
                 }
                 (HostAction::Withdraw, Some(Stage::Queued)) => {
                     self.report(run, RunEvent::Withdrawn)
@@ -390,10 +454,10 @@ impl<'a> Host<'a> {
                 (HostAction::Store { after_ms }, Some(Stage::Exited { store_at_ms, .. })) => {
                     *store_at_ms = Some(uptime_ms + after_ms);
                 }
-                (HostAction::Forget | HostAction::Settle, Some(stage)) => {
+                (HostAction::Forget | HostAction::ForgetDelivered, Some(stage)) => {
                     if let Stage::Running { execution, .. }
                     | Stage::Exited {
-                        delivery: Delivery { execution, .. },
+                        output: Output { execution, .. },
                         ..
                     } = stage
                     {
@@ -409,8 +473,9 @@ impl<'a> Host<'a> {
 
     fn terms(&self, order: Order) -> Terms {
         let billing = match order {
-            Some(funds) => Billing::Paid {
-                funds,
+            Some(limit) => Billing::Paid {
+                account: ACCOUNT,
+                limit,
                 is_job: self.setup.kind == Kind::PaidWasi,
             },
             None if self.node == ME => Billing::Own,
@@ -439,5 +504,45 @@ impl<'a> Host<'a> {
 
     const fn now(&self) -> TimeMs {
         TimeMs(self.uptime_ms)
+    }
+}
+
+/// Returns the true report. Its energy is the oracle's mark of the execution.
+fn report(output: &Output, setup: &Setup) -> TaskReport {
+    let is_paid = setup.kind == Kind::PaidWasi;
+    TaskReport {
+        part: if is_paid { 0 } else { output.run.part },
+        module: setup.submission().program().0,
+        input: output.run.work,
+        exit_code: output.exit.code().into(),
+        fuel: if setup.is_wasi() {
+            output.ran_ms * FUEL_PER_MS
+        } else {
+            0
+        },
+        price: if is_paid {
+            price(output.ran_ms)
+        } else {
+            Uftns::ZERO
+        },
+        wall_us: output.ran_ms * 1_000,
+        energy_mj: Oracle::mark_of(output.execution),
+        host: output.host,
+        ..receipt().report
+    }
+}
+
+fn delivery(output: &Output, is_withheld: bool, setup: &Setup) -> Delivery {
+    let signed = receipt();
+    let is_signed = setup.is_wasi() && output.host != ME;
+    Delivery {
+        report: report(output, setup),
+        signatures: is_signed.then_some((signed.host_signature, signed.agent_signature)),
+        usage: None,
+        output: (!is_withheld).then(|| output.clone()),
+        output_bytes: OUTPUT_BYTES,
+        fetch_us: 0,
+        compile_us: 0,
+        cpu_us: 0,
     }
 }

@@ -1,9 +1,9 @@
 //! A deterministic simulation of one task, in virtual time.
 //!
-//! The requester is the real driver, dispatcher, record and links, and each host is the real table
-//! of runs. Programs, disks, the network and the ledger are models. A seed chooses the task and its
+//! The requester is the real driver, dispatcher, payments, record and links, and each host is the
+//! real table of runs with its credit limits. Programs, disks, the network and the ledger are models. A seed chooses the task and its
 //! faults: crashes with a loss of unsynced writes, suspensions, partitions, lost and late messages,
-//! full disks, freezes, a timeout and a cancellation.
+//! full disks, outages of the ledger, a restored backup, freezes, a timeout and a cancellation.
 //!
 //! The [`Oracle`] watches what really happens on the hosts, and checks the invariants at each step.
 
@@ -16,7 +16,7 @@ mod scenarios;
 use std::collections::BTreeMap;
 
 use mesh30k_backoff::SplitMix;
-use mesh30k_ledger::types::{NetworkKind, NodeId, TimeMs};
+use mesh30k_ledger::types::{NetworkKind, NodeId, TimeMs, Uftns};
 use mesh30k_types::blob::BlobRef;
 use mesh30k_types::job::Limits;
 
@@ -47,21 +47,6 @@ enum Kind {
     Gang,
 }
 
-/// Deliberate bugs, which prove that the oracle and the schedules can find real ones.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Bug {
-    /// The requester releases a result before its own copy is on disk.
-    ReleaseBeforeSync,
-    /// The requester pays for a result before it has stored that it will.
-    PayBeforeSync,
-    /// The requester counts the age of a run from its latest report.
-    AgeResetsAfterSilence,
-    /// After a restart, the requester orders its runs again instead of following them.
-    OrderAgainAfterRestart,
-    /// A host does not read its stored results when it starts.
-    HostForgetsResults,
-}
-
 /// A task and the machines for it.
 #[derive(Clone, Debug)]
 struct Setup {
@@ -74,7 +59,13 @@ struct Setup {
     /// The node on which every program exits with code 1 at once.
     broken: Option<NodeId>,
     timeout_ms: Option<u64>,
-    bug: Option<Bug>,
+    max_cost: Uftns,
+    /// Interval at which the requester's journal reaches its disk even without a sync.
+    writeback_ms: u64,
+    /// How often the ledger loses, delays or rejects a transaction, from 0 for never.
+    ledger_severity: u64,
+    /// True if the hosts do not read their stored results when they start.
+    forgets_results: bool,
 }
 
 /// Something that goes wrong for a while.
@@ -90,6 +81,12 @@ enum Fault {
     /// A third of all messages are lost, and another third are late.
     BadNetwork,
     Freeze,
+    /// The ledger makes no block.
+    LedgerOutage,
+    /// The requester's store is backed up.
+    Backup,
+    /// If the requester crashes now, it comes back with its backup.
+    Restore,
     /// The user cancels the task.
     Cancellation,
     /// The user retries the task, if it has ended.
@@ -147,18 +144,18 @@ impl Setup {
             slots: slots.to_vec(),
             broken: None,
             timeout_ms: None,
-            bug: None,
+            max_cost: Uftns::ftns(1),
+            writeback_ms: STEP_MS,
+            ledger_severity: 0,
+            forgets_results: false,
         }
-    }
-
-    fn has(&self, bug: Bug) -> bool {
-        self.bug == Some(bug)
     }
 
     fn submission(&self) -> Submission {
         let mut submission = crate::record::tests::submission();
         submission.requester = ME;
         submission.at = TimeMs(0);
+        submission.max_cost = self.max_cost;
         submission.spec.parts = vec![submission.spec.parts[0].clone(); self.parts_ms.len()];
         submission.spec.options.at_most_once = self.kind == Kind::AtMostOnce;
         submission.spec.options.together = self.kind == Kind::Gang;
@@ -178,6 +175,10 @@ impl Setup {
         submission
     }
 
+    const fn is_wasi(&self) -> bool {
+        matches!(self.kind, Kind::FreeWasi | Kind::PaidWasi)
+    }
+
     const fn network(&self) -> NetworkKind {
         if matches!(self.kind, Kind::PaidWasi) {
             NetworkKind::Public
@@ -191,8 +192,8 @@ impl Setup {
 fn simulate(setup: &Setup, schedule: &Schedule, seed: u64) -> Ending {
     let submission = setup.submission();
     let mut rng = SplitMix::new(seed);
-    let mut oracle = Oracle::new(setup.kind);
-    let mut requester = Requester::new(setup, &submission);
+    let mut oracle = Oracle::new(setup.kind, setup.max_cost);
+    let mut requester = Requester::new(setup, &submission, seed);
     let mut hosts: Vec<_> = (0..)
         .zip(&setup.slots)
         .map(|(node, slots)| Host::new(NodeId(node), *slots, setup))
@@ -222,7 +223,7 @@ fn simulate(setup: &Setup, schedule: &Schedule, seed: u64) -> Ending {
         for host in &mut hosts {
             host.step(&weather, &mut oracle);
         }
-        requester.step(&weather, &mut hosts, &mut oracle);
+        requester.step(&weather, &hosts, &mut oracle);
 
         for _ in 0..ROUNDS {
             let mut sent: Vec<_> = requester
@@ -260,7 +261,7 @@ fn simulate(setup: &Setup, schedule: &Schedule, seed: u64) -> Ending {
                     Packet::Answer(id, answer) => requester.on_answer(id, answer),
                 }
             }
-            requester.react(&weather, &mut oracle);
+            requester.react(&weather, &mut hosts, &mut oracle);
         }
 
         ended_ms = ended_ms.or(Some(now_ms)).filter(|_| requester.has_ended());
@@ -274,6 +275,7 @@ fn simulate(setup: &Setup, schedule: &Schedule, seed: u64) -> Ending {
             && requester.is_idle()
         {
             oracle.check_end(requester.record(), hosts.iter().flat_map(Host::kept));
+            oracle.check_bill(requester.record(), requester.ledger());
             return Ending {
                 record: requester.record().clone(),
                 oracle,
@@ -282,7 +284,8 @@ fn simulate(setup: &Setup, schedule: &Schedule, seed: u64) -> Ending {
         }
         assert!(
             now_ms < deadline_ms + 5 * MINUTE_MS,
-            "a link does not become idle"
+            "a link or a payment does not end: {}",
+            requester.describe()
         );
     }
     unreachable!("the deadline ends the loop")
@@ -295,6 +298,7 @@ fn random_case(seed: u64) -> (Setup, Schedule) {
         Kind::Native,
         Kind::Native,
         Kind::FreeWasi,
+        Kind::PaidWasi,
         Kind::PaidWasi,
         Kind::AtMostOnce,
         Kind::Gang,
@@ -333,20 +337,61 @@ fn random_case(seed: u64) -> (Setup, Schedule) {
     }
     let timeout_ms = (rng.below(4) == 0).then(|| rng.below(2 * FAULTS_MS));
     let broken = (kind == Kind::Native && rng.below(8) == 0).then(|| NodeId(rng.below(nodes)));
-    (
-        Setup {
-            timeout_ms,
-            broken,
-            ..Setup::new(kind, parts_ms, &slots)
-        },
-        schedule,
-    )
+    let mut setup = Setup {
+        timeout_ms,
+        broken,
+        ..Setup::new(kind, parts_ms, &slots)
+    };
+    if kind == Kind::PaidWasi {
+        add_payment_faults(&mut setup, &mut schedule, span_ms, &mut rng);
+    }
+    (setup, schedule)
+}
+
+fn add_payment_faults(
+    setup: &mut Setup,
+    schedule: &mut Schedule,
+    span_ms: u64,
+    rng: &mut SplitMix,
+) {
+    setup.writeback_ms = 30_000;
+    setup.ledger_severity = rng.below(3);
+    if rng.below(3) == 0 {
+        let price = setup.parts_ms.iter().sum::<u64>() / 1_000 + setup.parts_ms.len() as u64;
+        setup.max_cost = Uftns(price / 2 + rng.below(price));
+    }
+
+    // The last payments follow the last result.
+    let mut some_step_ms = || rng.below(span_ms / STEP_MS + 10) * STEP_MS;
+    let [outage_ms, crash_ms, backup_ms] = [(); 3].map(|()| some_step_ms());
+    if rng.below(3) == 0 {
+        let outage = (
+            Fault::LedgerOutage,
+            outage_ms,
+            outage_ms + rng.below(12 * MINUTE_MS),
+        );
+        schedule.0.push(outage);
+    }
+    if rng.below(2) == 0 {
+        schedule
+            .0
+            .push((Fault::Crash(ME), crash_ms, crash_ms + 2 * STEP_MS));
+    }
+    if rng.below(6) == 0 {
+        schedule
+            .0
+            .push((Fault::Backup, backup_ms, backup_ms + STEP_MS));
+        schedule
+            .0
+            .push((Fault::Restore, crash_ms, crash_ms + STEP_MS));
+    }
 }
 
 /// Runs the seeds, or only the one in `SEED`. Checks that they have reached the cases that matter.
 fn check_seeds(seeds: std::ops::Range<u64>) {
     let only: Option<u64> = std::env::var("SEED").ok().map(|seed| seed.parse().unwrap());
     let mut reached: BTreeMap<&str, u64> = BTreeMap::new();
+    let mut failed = Vec::new();
     for seed in only.map_or(seeds, |seed| seed..seed + 1) {
         let (setup, schedule) = random_case(seed);
         let outcome = std::panic::catch_unwind(|| {
@@ -360,12 +405,15 @@ fn check_seeds(seeds: std::ops::Range<u64>) {
             ending
         });
         let Ok(ending) = outcome else {
-            panic!("SEED={seed}: {setup:?} {schedule:?}")
+            println!("SEED={seed}: {setup:?} {schedule:?}");
+            failed.push(seed);
+            continue;
         };
         for (case, count) in ending.oracle.reached {
             *reached.entry(case).or_default() += count;
         }
     }
+    assert!(failed.is_empty(), "these seeds have failed: {failed:?}");
     println!("{reached:#?}");
     for case in Oracle::CASES {
         assert!(
@@ -388,35 +436,52 @@ fn ten_thousand_schedules_break_no_invariant() {
 
 mod extended {
     use super::*;
+    use crate::safeguard::{OFF, Safeguard};
+
+    /// Returns the first seed with this kind of task that fails with `symptom`.
+    fn find_seed(kind: Kind, symptom: &str, change: impl Fn(&mut Setup)) -> Option<u64> {
+        (0..10_000).find(|seed| {
+            let (mut setup, schedule) = random_case(*seed);
+            if setup.kind != kind {
+                return false;
+            }
+            change(&mut setup);
+            let panic = std::panic::catch_unwind(|| simulate(&setup, &schedule, *seed)).err();
+            panic
+                .and_then(|panic| panic.downcast::<String>().ok())
+                .is_some_and(|message| message.contains(symptom))
+        })
+    }
 
     #[test]
     #[ignore = "is slow: make test-all"]
     fn planted_bugs_are_found() {
-        for (bug, symptom) in [
-            (Bug::ReleaseBeforeSync, "work was lost"),
-            (Bug::PayBeforeSync, "was paid twice"),
-            (Bug::AgeResetsAfterSilence, "an older run was stopped"),
-            (Bug::OrderAgainAfterRestart, "has started twice"),
+        for (safeguard, kind, symptom) in [
+            (Safeguard::FollowAfterRestart, Kind::Gang, "does not end"),
             (
-                Bug::HostForgetsResults,
-                "a stored result was reported as lost",
+                Safeguard::AgeSinceStart,
+                Kind::Native,
+                "an older run was stopped",
+            ),
+            (Safeguard::SyncBeforeRelease, Kind::Native, "work was lost"),
+            (Safeguard::ChargeOnce, Kind::PaidWasi, "was paid twice"),
+            (
+                Safeguard::SyncBeforePayment,
+                Kind::PaidWasi,
+                "was paid twice",
             ),
         ] {
-            let shows_symptom = |seed: &u64| {
-                let (setup, schedule) = random_case(*seed);
-                let setup = Setup {
-                    bug: Some(bug),
-                    ..setup
-                };
-                let panic = std::panic::catch_unwind(|| simulate(&setup, &schedule, *seed)).err();
-                panic
-                    .and_then(|panic| panic.downcast::<String>().ok())
-                    .is_some_and(|message| message.contains(symptom))
-            };
-            let seed = (0..10_000)
-                .find(shows_symptom)
-                .unwrap_or_else(|| panic!("no schedule finds {bug:?}"));
-            println!("seed {seed} finds {bug:?}");
+            OFF.set(Some(safeguard));
+            let seed = find_seed(kind, symptom, |_| {});
+            let seed = seed.unwrap_or_else(|| panic!("no schedule misses {safeguard:?}"));
+            println!("seed {seed} fails without {safeguard:?}");
         }
+    }
+
+    #[test]
+    #[ignore = "is slow: make test-all"]
+    fn host_that_forgets_its_results_is_found() {
+        let symptom = "a stored result was reported as lost";
+        assert!(find_seed(Kind::Native, symptom, |setup| setup.forgets_results = true).is_some());
     }
 }

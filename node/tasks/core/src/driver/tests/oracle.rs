@@ -3,11 +3,14 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use mesh30k_ledger::types::NodeId;
+use mesh30k_backoff::SplitMix;
+use mesh30k_ledger::features::escrow::TaskReport;
+use mesh30k_ledger::types::{NodeId, TxId, Uftns};
+use mesh30k_payments::simulated_ledger::SimulatedLedger;
 use mesh30k_types::time::MeshTimeUs;
 
 use super::Kind;
-use crate::order::{RunId, Slot};
+use crate::order::RunId;
 use crate::record::TaskRecord;
 use crate::status::TaskState;
 
@@ -22,6 +25,8 @@ pub(super) struct Execution {
     pub(super) id: RunId,
     pub(super) started_ms: u64,
     pub(super) ran_ms: u64,
+    /// The time for which a freeze has paused it. This counts towards its age.
+    pub(super) frozen_ms: u64,
 }
 
 #[derive(Debug)]
@@ -41,15 +46,21 @@ pub(super) struct Oracle {
     dispensable: BTreeSet<(NodeId, RunId)>,
     /// The runs that the requester has left on their hosts on purpose.
     detached: BTreeSet<RunId>,
-    /// The slots that the ledger has released, by part.
-    payments: BTreeMap<u32, BTreeSet<Slot>>,
+    /// The executions for which a report with each mark stands.
+    marks: BTreeMap<u64, Vec<usize>>,
+    /// Number of the ledger's payments so far, what they have paid for, and their sum.
+    pub(super) payments: usize,
+    paid: BTreeSet<usize>,
+    spent: Uftns,
+    max_cost: Uftns,
+    is_restored: bool,
     gang_start: Option<MeshTimeUs>,
     has_requester_crashed: bool,
 }
 
 impl Oracle {
     /// The situations that the seeds must reach, or else they prove little.
-    pub(super) const CASES: [&str; 8] = [
+    pub(super) const CASES: [&str; 12] = [
         "a gang has started",
         "a second run was started",
         "a younger run was stopped",
@@ -57,10 +68,14 @@ impl Oracle {
         "an unsynced result was lost",
         "a stopped run delivered",
         "a limit was raised",
+        "a result was verified",
+        "a result was prepaid",
         "a part was paid",
+        "one payment paid several parts",
+        "a backup was restored",
     ];
 
-    pub(super) fn new(kind: Kind) -> Self {
+    pub(super) fn new(kind: Kind, max_cost: Uftns) -> Self {
         Self {
             kind,
             now_ms: 0,
@@ -71,7 +86,12 @@ impl Oracle {
             durable: BTreeSet::new(),
             dispensable: BTreeSet::new(),
             detached: BTreeSet::new(),
-            payments: BTreeMap::new(),
+            marks: BTreeMap::new(),
+            payments: 0,
+            paid: BTreeSet::new(),
+            spent: Uftns::ZERO,
+            max_cost,
+            is_restored: false,
             gang_start: None,
             has_requester_crashed: false,
         }
@@ -95,8 +115,25 @@ impl Oracle {
             id,
             started_ms: self.now_ms,
             ran_ms: 0,
+            frozen_ms: 0,
         });
-        self.executions.len() - 1
+        let execution = self.executions.len() - 1;
+        self.marks.insert(Self::mark_of(execution), vec![execution]);
+        execution
+    }
+
+    /// Returns a number that identifies an execution, and whose sums identify sets of executions.
+    pub(super) fn mark_of(execution: usize) -> u64 {
+        SplitMix::new(execution as u64).below(1 << 50)
+    }
+
+    pub(super) fn execution_of(&self, report: &TaskReport) -> usize {
+        self.marks[&report.energy_mj][0]
+    }
+
+    pub(super) fn on_summed(&mut self, reports: &[TaskReport], sum: &TaskReport) {
+        let executions = reports.iter().map(|it| self.execution_of(it)).collect();
+        self.marks.insert(sum.energy_mj, executions);
     }
 
     /// A host has got the start time of a held run.
@@ -124,6 +161,7 @@ impl Oracle {
         assert!(
             self.durable.contains(&id.part)
                 || has_other_result
+                || self.is_restored
                 || self.dispensable.contains(&(host, id)),
             "work was lost at {} ms: {:?}",
             self.now_ms,
@@ -149,20 +187,20 @@ impl Oracle {
 
     /// The requester stops one run of a part in favour of the `others`.
     pub(super) fn on_stopped_for(&mut self, stopped: (NodeId, RunId), others: &[(NodeId, RunId)]) {
-        let ran_ms = |run: (NodeId, RunId)| {
+        let age_ms = |run: (NodeId, RunId)| {
             self.executions
                 .iter()
                 .rfind(|it| (it.host, it.id) == run)
-                .map_or(0, |execution| execution.ran_ms)
+                .map_or(0, |execution| execution.ran_ms + execution.frozen_ms)
         };
         let longest_ms = others
             .iter()
             .copied()
-            .map(ran_ms)
+            .map(age_ms)
             .max()
             .expect("the only run of a part was stopped");
         assert!(
-            ran_ms(stopped) <= longest_ms + AGE_ERROR_MS,
+            age_ms(stopped) <= longest_ms + AGE_ERROR_MS,
             "an older run was stopped: {:?}",
             self.executions
         );
@@ -202,21 +240,73 @@ impl Oracle {
         }
     }
 
-    pub(super) fn on_paid(&mut self, part: u32, slot: Slot) {
-        let slots = self.payments.entry(part).or_default();
-        slots.insert(slot);
-        assert_eq!(slots.len(), 1, "part {part} was paid twice");
-        self.reach("a part was paid");
+    /// The requester goes back to a backup, and so loses its later results.
+    pub(super) fn on_restored(&mut self) {
+        self.is_restored = true;
+        self.results.clear();
+        self.reach("a backup was restored");
+    }
+
+    /// Checks the ledger's new payments.
+    pub(super) fn check_payments(&mut self, payments: &[(TxId, TaskReport)]) {
+        for (_, report) in &payments[self.payments..] {
+            for execution in self.marks[&report.energy_mj].clone() {
+                let facts = self.executions[execution];
+                assert!(
+                    self.paid.insert(execution),
+                    "a run was paid twice: {facts:?}"
+                );
+                self.reach("a part was paid");
+            }
+            if report.runs > 1 {
+                self.reach("one payment paid several parts");
+            }
+            self.spent = self.spent.saturating_add(report.price);
+            assert!(
+                self.spent <= self.max_cost,
+                "the task has exceeded its limit"
+            );
+        }
+        self.payments = payments.len();
+    }
+
+    /// Checks the money of a task that has paid up.
+    pub(super) fn check_bill(&self, record: &TaskRecord, ledger: &SimulatedLedger) {
+        if self.is_restored {
+            return;
+        }
+        let bill = record.bill();
+        assert_eq!(
+            bill.cost_uftns.saturating_sub(bill.owed_uftns),
+            self.spent,
+            "the bill is wrong"
+        );
+
+        // Only a power loss can hide an escrow, which then waits for its deadline.
+        assert!(
+            self.has_requester_crashed || ledger.open_escrows() == 0,
+            "money stays locked"
+        );
+        if self.kind != Kind::PaidWasi || !bill.owed_uftns.is_zero() {
+            return;
+        }
+        for result in self.results.values().map(|it| self.executions[*it]) {
+            let mut paid = self.paid.iter().map(|it| self.executions[*it]);
+            assert!(
+                paid.any(|it| (it.host, it.id) == (result.host, result.id)),
+                "a result was never paid: {result:?}"
+            );
+        }
     }
 
     /// Checks a task that has ended. `kept` are the runs that hosts still have.
     pub(super) fn check_end(&self, record: &TaskRecord, mut kept: impl Iterator<Item = RunId>) {
-        if record.state() == TaskState::Done {
+        if record.state() == TaskState::Done && !self.is_restored {
             assert_eq!(record.parts_left(), 0);
             assert_eq!(self.durable.len(), record.parts().len());
         }
-        // A crash may lose releases, and the request for a key may not arrive. Such runs expire.
-        if !self.has_requester_crashed && self.kind != Kind::PaidWasi {
+        // A crash may lose releases. Such runs expire.
+        if !self.has_requester_crashed {
             assert_eq!(
                 kept.find(|id| !self.detached.contains(id)),
                 None,

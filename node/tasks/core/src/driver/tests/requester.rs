@@ -1,35 +1,29 @@
-//! A simulated requester: the real driver, with models of the attempts and payments that a node
-//! runs as futures.
+//! A simulated requester: the real driver, whose effects complete as the weather allows.
 
 use std::collections::BTreeMap;
-use std::rc::Rc;
-use std::sync::LazyLock;
 
-use mesh30k_ledger::features::escrow::{EnergyMethod, TaskReceipt};
+use mesh30k_ledger::features::escrow::{TaskReceipt, TaskReport};
 use mesh30k_ledger::types::{AgentId, Hash, NodeId, Uftns};
-use mesh30k_types::blob::BlobRef;
+use mesh30k_payments::simulated_ledger::SimulatedLedger;
+use mesh30k_payments::sum_reports;
 use mesh30k_types::failure::Failure;
 use mesh30k_types::output::Exit;
 
-use super::host::{Answer, Delivery, Host, Message};
-use super::machine::{Attempt, DeliveredRun, Machine};
-use super::{Bug, Fault, Kind, ME, Oracle, STEP_MS, Setup, Weather};
+use super::host::{Answer, Host, Message, Output, RATE};
+use super::machine::{Deed, Job, Machine};
+use super::{Fault, Kind, ME, Oracle, STEP_MS, Setup, Weather};
 use crate::dispatch::Coverage;
 use crate::driver::{
-    AttemptError, AttemptId, Driver, Effects as _, Interruption, Observation, Obtained, Target,
-    losses_in_restart,
+    AttemptId, Completion, Driver, Effects as _, FetchError, Target, losses_in_restart,
 };
-use crate::order::{RunId, Slot};
-use crate::record::{Accepted, Event, PartState, Settlement, Submission, TaskRecord};
-use crate::run::{CallError, Funds, Outcome, Plan, Request, Surroundings};
+use crate::order::RunId;
+use crate::record::{Event, Submission, TaskRecord};
+use crate::run::{CallError, Request, RunCommand, Surroundings};
 use crate::schedule::{Candidate, CandidateId};
 use crate::secrets::Secrets;
-use crate::status::{PartResult, PartRun};
 
-const FIRST_LIMIT: Uftns = Uftns(20);
-static RECEIPT: LazyLock<TaskReceipt> = LazyLock::new(crate::record::tests::receipt);
-
-type AttemptOutcome = Result<Obtained<DeliveredRun, DeliveredRun>, AttemptError>;
+/// The driver's effects complete this many times in a row, before a message moves.
+const EFFECTS_PER_ROUND: usize = 3;
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Power {
@@ -50,11 +44,18 @@ pub(super) struct Requester<'a> {
     driver: Driver<'a, Machine>,
     requests: BTreeMap<u64, InFlight>,
     power: Power,
+    /// The number of events in the latest backup.
+    backup: usize,
 }
 
 impl<'a> Requester<'a> {
-    pub(super) fn new(setup: &'a Setup, submission: &'a Submission) -> Self {
-        Self::on(Machine::boot(submission, Vec::new(), 0), setup, submission)
+    pub(super) fn new(setup: &'a Setup, submission: &'a Submission, seed: u64) -> Self {
+        let ledger = SimulatedLedger::new(seed, setup.ledger_severity);
+        Self::on(
+            Machine::boot(submission, Vec::new(), ledger),
+            setup,
+            submission,
+        )
     }
 
     fn on(machine: Machine, setup: &'a Setup, submission: &'a Submission) -> Self {
@@ -65,6 +66,7 @@ impl<'a> Requester<'a> {
             driver,
             requests: BTreeMap::new(),
             power: Power::On,
+            backup: 0,
         }
     }
 
@@ -80,21 +82,33 @@ impl<'a> Requester<'a> {
     }
 
     pub(super) fn is_idle(&self) -> bool {
-        self.driver.effects.links.is_empty()
+        self.driver.effects.links.is_empty() && self.driver.is_paid_up()
+    }
+
+    pub(super) const fn ledger(&self) -> &SimulatedLedger {
+        &self.driver.effects.ledger
     }
 
     pub(super) fn describe(&self) -> String {
         format!(
-            "{:#?} {:#?}",
-            self.driver.dispatcher, self.driver.effects.links
+            "{:#?} {:#?} {:#?}",
+            self.driver.dispatcher, self.driver.effects.links, self.driver.payments
         )
     }
 
-    pub(super) fn step(&mut self, weather: &Weather, hosts: &mut [Host<'_>], oracle: &mut Oracle) {
+    pub(super) fn step(&mut self, weather: &Weather, hosts: &[Host<'_>], oracle: &mut Oracle) {
+        let ledger = &mut self.machine().ledger;
+        ledger.is_halted = weather.has(Fault::LedgerOutage);
+        ledger.advance(oracle.now_ms - ledger.now.0);
+        oracle.check_payments(&ledger.payments);
+
         match self.power {
             Power::Off if !weather.is_awake(ME) => return,
-            Power::Off => self.restart(oracle),
-            _ if weather.has(Fault::Crash(ME)) => return self.crash(oracle),
+            Power::Off => {
+                self.restart();
+                self.show_deeds(oracle);
+            }
+            _ if weather.has(Fault::Crash(ME)) => return self.crash(weather, oracle),
             _ if weather.has(Fault::Suspension(ME)) => return self.power = Power::Suspended,
             Power::Suspended => self.wake(),
             Power::On => {}
@@ -104,7 +118,12 @@ impl<'a> Requester<'a> {
         machine.uptime_ms += STEP_MS;
         machine.freeze = weather.has(Fault::Freeze).then(|| Failure::frozen("drill"));
         self.tick_links(weather);
-        let is_synced = self.sync(weather, oracle).is_ok();
+        if oracle.now_ms.is_multiple_of(self.setup.writeback_ms) {
+            _ = self.sync(weather, oracle);
+        }
+        if weather.has(Fault::Backup) {
+            self.backup = self.machine().synced;
+        }
         if weather.has(Fault::Retry) && self.record().ended().is_some() {
             self.retry();
         }
@@ -112,30 +131,37 @@ impl<'a> Requester<'a> {
             return;
         }
         // A cancellation counts only once it is on disk.
-        if weather.has(Fault::Cancellation) && !self.record().is_cancelling() && is_synced {
+        let is_cancelled = weather.has(Fault::Cancellation) && !self.record().is_cancelling();
+        if is_cancelled && !weather.has(Fault::FullDisk(ME)) {
             self.machine().log(Event::Cancelling);
             self.sync(weather, oracle).unwrap();
         }
-        self.pay(weather, hosts, oracle);
         self.survey(weather, hosts);
     }
 
-    /// Lets the attempts and the driver act on what the links have learnt.
-    pub(super) fn react(&mut self, weather: &Weather, oracle: &mut Oracle) {
-        if self.power != Power::On || self.record().ended().is_some() {
+    /// Lets the driver act on what the links have learnt, and completes its effects.
+    pub(super) fn react(&mut self, weather: &Weather, hosts: &mut [Host<'_>], oracle: &mut Oracle) {
+        if self.power != Power::On {
             return;
         }
-        self.advance_attempts(weather, oracle);
-        self.driver.on_tick();
-        self.driver.check_end();
-        if self.driver.is_working() {
+        for round in 0..EFFECTS_PER_ROUND {
+            for attempt in self.take_changes() {
+                self.driver.on_completion(Completion::Changed(attempt));
+                self.show_deeds(oracle);
+            }
+            if round == 0 {
+                self.driver.on_tick();
+            } else if self.machine().jobs.is_empty() {
+                break;
+            }
+            self.complete_jobs(weather, hosts, oracle);
+
             self.driver.act();
-            self.driver.check_progress();
-        }
-        self.advance_attempts(weather, oracle);
-        if let Some((state, failure)) = self.driver.conclude() {
-            self.machine().log(Event::Ended { state, failure });
-            self.flush(oracle);
+            if self.driver.is_working() {
+                self.driver.check_progress();
+            }
+            self.driver.advance();
+            self.show_deeds(oracle);
         }
     }
 
@@ -152,13 +178,9 @@ impl<'a> Requester<'a> {
         for host in hosts {
             while let Some((request, timeout_ms)) = machine.link(host).next_request(now) {
                 let number = machine.next_number();
-                let funds = |id: RunId, ()| {
-                    machine.attempts[&(id.part, CandidateId { host, agent: None })]
-                        .plan?
-                        .funds
-                };
+                let limit = |id: RunId, ()| machine.orders[&(host, id)];
                 let message = match request.clone() {
-                    Request::Commands(batch) => Message::Commands(number, batch.map(funds)),
+                    Request::Commands(batch) => Message::Commands(number, batch.map(limit)),
                     Request::Watch(watch) => Message::Watch(number, watch),
                     Request::StartTimes(times) => Message::StartTimes(number, times),
                 };
@@ -199,10 +221,15 @@ impl<'a> Requester<'a> {
         }
     }
 
-    fn crash(&mut self, oracle: &mut Oracle) {
+    fn crash(&mut self, weather: &Weather, oracle: &mut Oracle) {
         self.power = Power::Off;
         oracle.on_requester_crashed();
         let machine = &mut self.driver.effects;
+        if weather.has(Fault::Restore) {
+            machine.synced = self.backup;
+            machine.is_restored = true;
+            oracle.on_restored();
+        }
         for (_, event) in machine.journal.split_off(machine.synced) {
             // An idempotent run is ordered before its placement is synced, and may so become an
             // orphan.
@@ -228,28 +255,31 @@ impl<'a> Requester<'a> {
         }
     }
 
-    fn restart(&mut self, oracle: &Oracle) {
-        let mut machine = Machine::boot(
-            self.submission,
-            std::mem::take(&mut self.machine().journal),
-            oracle.now_ms,
-        );
+    fn restart(&mut self) {
+        let old = self.take_machine();
+        let mut machine = Machine::boot(self.submission, old.journal, old.ledger);
+        machine.is_restored = old.is_restored;
         let losses = losses_in_restart(self.submission, &machine.record);
         for run in losses.runs {
-            machine.release(run.on.host, run.id);
+            machine.command(run.on.host, run.id, RunCommand::Release);
         }
         for event in losses.events {
             machine.log(event);
         }
-        *self = Self::on(machine, self.setup, self.submission);
+        *self = Self {
+            backup: self.backup,
+            ..Self::on(machine, self.setup, self.submission)
+        };
+    }
+
+    fn take_machine(&mut self) -> Machine {
+        let blank = Machine::boot(self.submission, Vec::new(), SimulatedLedger::new(0, 0));
+        std::mem::replace(self.machine(), blank)
     }
 
     /// Gives the task a new driver. The links stay.
     fn retry(&mut self) {
-        let mut machine = std::mem::replace(
-            &mut self.driver.effects,
-            Machine::boot(self.submission, Vec::new(), 0),
-        );
+        let mut machine = self.take_machine();
         machine.log(Event::Retried {
             max_cost: None,
             mandate: None,
@@ -294,7 +324,7 @@ impl<'a> Requester<'a> {
     fn survey(&mut self, weather: &Weather, hosts: &[Host<'_>]) {
         let freeze = self.machine().freeze.clone();
         let rate = if self.setup.kind == Kind::PaidWasi {
-            Uftns(1)
+            RATE
         } else {
             Uftns::ZERO
         };
@@ -332,239 +362,95 @@ impl<'a> Requester<'a> {
         );
     }
 
-    fn advance_attempts(&mut self, weather: &Weather, oracle: &mut Oracle) {
-        self.flush(oracle);
-        self.read_views();
-        let ids: Vec<_> = self.machine().attempts.keys().copied().collect();
-        for id in ids {
-            let Some(outcome) = self.advance_attempt(id, weather, oracle) else {
-                continue;
-            };
-            let Attempt { spec, plan, .. } = self.attempt(id);
-            match (plan.and(Some(spec.id)), &outcome) {
-                (Some(run), Err(AttemptError::Detached)) => {
-                    let now = self.machine().now();
-                    self.machine().link(id.1.host).detach(run, now);
-                    oracle.on_detached(run);
-                }
-                (Some(run), Err(_)) => self.machine().release(id.1.host, run),
-                (None, _) | (_, Ok(_)) => {}
+    /// Returns the attempts whose runs have changed, as far as their links say.
+    fn take_changes(&mut self) -> Vec<AttemptId> {
+        let mut attempts = Vec::new();
+        for (&host, link) in &mut self.machine().links {
+            let on = CandidateId { host, agent: None };
+            attempts.extend(link.take_changed().into_iter().map(|run| (run.part, on)));
+        }
+        attempts
+    }
+
+    /// Completes the effects that were started so far. A completion may cancel a later one.
+    fn complete_jobs(&mut self, weather: &Weather, hosts: &mut [Host<'_>], oracle: &mut Oracle) {
+        for _ in 0..self.machine().jobs.len() {
+            if self.machine().jobs.is_empty() {
+                return;
             }
-            self.driver.on_attempt_ended(id, outcome);
-            self.machine().attempts.remove(&id);
-            self.flush(oracle);
+            let job = self.machine().jobs.remove(0);
+            if let Some(completion) = self.complete(job, weather, hosts, oracle) {
+                self.driver.on_completion(completion);
+            }
+            self.show_deeds(oracle);
         }
     }
 
-    /// An attempt sees only the views that its link says have changed.
-    fn read_views(&mut self) {
-        let machine = &mut self.driver.effects;
-        let now = machine.now();
-        for (&host, link) in &mut machine.links {
-            for id in link.take_changed() {
-                let attempt = machine
-                    .attempts
-                    .get_mut(&(id.part, CandidateId { host, agent: None }));
-                let Some((attempt, view)) =
-                    attempt.filter(|it| it.spec.id == id).zip(link.view(id))
-                else {
-                    continue;
-                };
-                let running_ms = if self.setup.has(Bug::AgeResetsAfterSilence) {
-                    0
-                } else {
-                    view.running_ms
-                };
-                let has_started = attempt.seen.has_started || view.phase.has_started();
-                attempt.seen = Observation {
-                    phase: view.phase,
-                    running_ms,
-                    has_started,
-                };
-                attempt.seen_at = now;
-            }
-        }
-    }
-
-    /// Returns the outcome of an attempt that has ended.
-    fn advance_attempt(
+    fn complete(
         &mut self,
-        id: AttemptId,
+        job: Job,
         weather: &Weather,
+        hosts: &mut [Host<'_>],
         oracle: &mut Oracle,
-    ) -> Option<AttemptOutcome> {
-        let host = id.1.host;
-        let run = self.attempt(id).spec.id;
-        let now = self.machine().now();
-        let interruptions = std::mem::take(&mut self.attempt(id).interruptions);
-        if interruptions.contains(&Interruption::Abort) {
-            self.check_abort(id, oracle);
-            return Some(Err(AttemptError::Aborted));
-        }
-        if let Err(error) = self
-            .order(id, weather, oracle)
-            .and_then(|()| self.send_start_time(id, weather, oracle))
-        {
-            return Some(Err(error));
-        }
-        let link = self.machine().link(host);
-        if interruptions.contains(&Interruption::Stop) {
-            link.stop(run, now);
-        } else if interruptions.contains(&Interruption::Withdraw) {
-            link.withdraw(run);
-        }
-        Some(match link.view(run).unwrap().outcome? {
-            Outcome::NeedsFunds(least) => {
-                let plan = Plan {
-                    funds: Some(self.new_funds(Uftns(least.0 * 4))),
-                    ..self.attempt(id).plan.unwrap()
-                };
-                self.attempt(id).plan = Some(plan);
-                self.machine().link(host).renew(run, plan);
-                oracle.reach("a limit was raised");
+    ) -> Option<Completion<(), Output>> {
+        let unreachable = || Failure::unavailable("the host is offline");
+        Some(match job {
+            Job::Prepare(attempt) => Completion::Prepared(attempt, Ok(())),
+            Job::Verify(attempt, report) => {
+                oracle.reach("a result was verified");
+                let own = Output::of(oracle.execution_of(&report), Exit::Code(0), oracle);
+                Completion::Verified(attempt, Ok(own.stored()))
+            }
+            Job::Fetch(attempt, output) if !weather.reaches(output.host) => {
+                Completion::Fetched(attempt, Err(FetchError::Obstacle(unreachable())))
+            }
+            Job::Fetch(attempt, output) => {
+                match output.exit {
+                    Exit::Code(0) => {}
+                    Exit::Stopped if !self.driver.is_working() => {
+                        oracle.reach("a stopped run delivered")
+                    }
+                    // A stopped run must run again, and a failure may get a second opinion.
+                    _ => oracle.on_dispensable(output.host, output.run),
+                }
+                Completion::Fetched(attempt, Ok(output.stored()))
+            }
+            Job::SyncJournal => Completion::JournalSynced(self.sync(weather, oracle)),
+            Job::SyncResults => Completion::ResultsSynced(self.sync(weather, oracle)),
+            Job::Sum(tab, _) if !weather.reaches(tab.host) => {
+                Completion::Summed(tab, Err(unreachable()))
+            }
+            Job::Sum(tab, receipts) => {
+                let reports: Vec<TaskReport> = receipts.iter().map(|it| it.report).collect();
+                let report = sum_reports(&reports).unwrap();
+                oracle.on_summed(&reports, &report);
+                Completion::Summed(
+                    tab,
+                    Ok(Box::new(TaskReceipt {
+                        report,
+                        ..receipts[0]
+                    })),
+                )
+            }
+            // The wallet answers after the next block.
+            Job::Submit(tab, tx, sent) if sent == self.ledger().now => {
+                self.machine().jobs.push(Job::Submit(tab, tx, sent));
                 return None;
             }
-            Outcome::Finished(delivery) => self.collect(id, delivery, oracle),
-            Outcome::Withdrawn => Err(AttemptError::Withdrawn),
-            Outcome::Failed(CallError::Unreachable(_)) if !self.driver.is_working() => {
-                Err(AttemptError::Detached)
+            Job::Submit(tab, tx, _) => Completion::Submitted(tab, self.ledger().answer(&tx)),
+            Job::ShowPayment(host, release) => {
+                let payments = &self.ledger().payments;
+                let height = payments.iter().position(|(tx, _)| *tx == release).unwrap();
+                if weather.reaches(host) {
+                    hosts[host.0 as usize].on_paid(release, height, &payments[height].1, oracle);
+                }
+                return None;
             }
-            Outcome::Failed(error) => Err(error.into()),
         })
     }
 
-    /// Orders an attempt's run, unless that is done.
-    fn order(
-        &mut self,
-        id: AttemptId,
-        weather: &Weather,
-        oracle: &mut Oracle,
-    ) -> Result<(), AttemptError> {
-        if self.attempt(id).plan.is_some() {
-            return Ok(());
-        }
-        let spec = self.attempt(id).spec.clone();
-        if spec.needs_synced_placement(self.submission) {
-            self.sync(weather, oracle)?;
-        }
-        if self.setup.kind == Kind::AtMostOnce && spec.ordered_at.is_none() {
-            self.sync(weather, oracle).map_err(AttemptError::Fatal)?;
-        }
-        if !self.other_runs(id).is_empty() {
-            oracle.reach("a second run was started");
-        }
-        let funds = (!spec.is_free).then(|| self.new_funds(FIRST_LIMIT));
-        let target = (&spec.target.candidate, spec.target.agent);
-        let plan = Plan::new(
-            self.submission,
-            &spec.work,
-            target,
-            funds,
-            self.setup.network(),
-            spec.is_last_host,
-        );
-        self.attempt(id).plan = Some(plan);
-        let now = self.machine().now();
-        let link = self.driver.effects.link(id.1.host);
-        match spec.followed_since(self.submission) {
-            Some(at) if !self.setup.has(Bug::OrderAgainAfterRestart) => {
-                link.resume(spec.id, plan, oracle.now_ms - at.0, now);
-            }
-            _ => link.order(spec.id, plan, now),
-        }
-        Ok(())
-    }
-
-    /// Passes a gang's start time on, once that is on disk.
-    fn send_start_time(
-        &mut self,
-        id: AttemptId,
-        weather: &Weather,
-        oracle: &mut Oracle,
-    ) -> Result<(), AttemptError> {
-        let Some(at) = self.record().start_at() else {
-            return Ok(());
-        };
-        if !std::mem::replace(&mut self.attempt(id).has_start_time, true) {
-            self.sync(weather, oracle)?;
-            let run = self.attempt(id).spec.id;
-            self.machine().link(id.1.host).start_at(run, at);
-        }
-        Ok(())
-    }
-
-    fn collect(
-        &mut self,
-        id: AttemptId,
-        delivery: Delivery,
-        oracle: &mut Oracle,
-    ) -> AttemptOutcome {
-        let Delivery {
-            execution,
-            exit,
-            ran_ms,
-        } = delivery;
-        let host = id.1.host;
-        let run = self.attempt(id).spec.id;
-        match exit {
-            Exit::Code(0) => {}
-            Exit::Stopped if !self.driver.is_working() => oracle.reach("a stopped run delivered"),
-            Exit::Stopped => {
-                oracle.on_dispensable(host, run);
-                return Err(
-                    Failure::unavailable("the run was stopped before it had finished").into(),
-                );
-            }
-            // The failure may be the host's, so the driver may prefer a second opinion.
-            _ => oracle.on_dispensable(host, run),
-        }
-        let run = DeliveredRun {
-            host,
-            id: run,
-            execution,
-            releases: Rc::downgrade(&self.machine().releases),
-        };
-        let Some(Funds { slot, .. }) = self.attempt(id).plan.unwrap().funds else {
-            return Ok(Obtained::Free(Box::new(result(host, exit, ran_ms)), run));
-        };
-        let mut receipt = *RECEIPT;
-        receipt.report.host = host;
-        receipt.report.input = run.id.work;
-        let accepted = Accepted {
-            slot,
-            receipt,
-            usage: None,
-            output: BlobRef::of(b""),
-            is_verified: false,
-            footprint: None,
-            deficit_ug: 0,
-            extra_ug: 0,
-        };
-        Ok(Obtained::Payable(Box::new(accepted), run))
-    }
-
-    /// While a part needs a result, the driver may abort one of its runs only in favour of an older
-    /// one.
-    fn check_abort(&mut self, id: AttemptId, oracle: &mut Oracle) {
-        if self.driver.is_working() && self.driver.is_open(id.0) && self.setup.kind != Kind::Gang {
-            oracle.on_stopped_for((id.1.host, self.attempt(id).spec.id), &self.other_runs(id));
-        }
-    }
-
-    fn other_runs(&self, (part, on): AttemptId) -> Vec<(NodeId, RunId)> {
-        let others = self
-            .driver
-            .effects
-            .attempts
-            .iter()
-            .filter(|((of, other), _)| *of == part && *other != on);
-        others
-            .map(|((_, other), attempt)| (other.host, attempt.spec.id))
-            .collect()
-    }
-
-    /// Shows the oracle the new results, and gives the links the releases.
-    fn flush(&mut self, oracle: &mut Oracle) {
+    /// Shows the oracle what the driver has done.
+    fn show_deeds(&mut self, oracle: &mut Oracle) {
         // A paid run, an at-most-once part and a gang give up on a silent host. A WASI job has no
         // files to return.
         let may_give_up = match self.setup.kind {
@@ -572,126 +458,42 @@ impl<'a> Requester<'a> {
             Kind::FreeWasi => !self.driver.is_working(),
             Kind::PaidWasi | Kind::AtMostOnce | Kind::Gang => true,
         };
-        let machine = &mut self.driver.effects;
-        for run in std::mem::take(&mut machine.finished) {
-            oracle.on_result(run.id.part, run.execution);
-            if !self.setup.has(Bug::ReleaseBeforeSync) {
-                machine.unsynced.push(run);
-            }
-        }
-        let now = machine.now();
-        for (host, id) in machine.releases.take() {
-            if may_give_up {
-                oracle.on_dispensable(host, id);
-            }
-            machine.link(host).release(id, now);
-        }
-    }
-
-    fn pay(&mut self, weather: &Weather, hosts: &mut [Host<'_>], oracle: &mut Oracle) {
-        for (part, unpaid) in std::mem::take(&mut self.machine().payments) {
-            let on = unpaid.as_ref().map(|(on, ..)| *on);
-            let stored = unpaid.map_or(Ok(()), |(_, execution, run)| {
-                self.accept(execution, run, weather, oracle)
-            });
-            // The ledger releases a slot only once, however often it is asked.
-            if let PartState::Accepted { execution, .. } =
-                self.record().parts()[part as usize].clone()
-            {
-                let report = execution.receipt.report;
-                oracle.on_paid(part, execution.slot);
-                self.machine().log(Event::Paid {
-                    part,
-                    tx: Hash::ZERO,
-                    settlement: Settlement::default(),
-                });
-                self.machine().log(Event::Finished {
-                    part,
-                    result: result(report.host, Exit::Code(0), 0),
-                });
-                if weather.reaches(report.host) {
-                    hosts[report.host.0 as usize].on_paid(execution.slot, report.input, oracle);
+        for deed in std::mem::take(&mut self.machine().deeds) {
+            match deed {
+                Deed::Ordered { has_rival: true } => oracle.reach("a second run was started"),
+                Deed::Ordered { has_rival: false } => {}
+                Deed::Finished { part, execution } => oracle.on_result(part, execution),
+                Deed::Released { host, run } => {
+                    if may_give_up && !self.machine().finished.contains(&(host, run)) {
+                        oracle.on_dispensable(host, run);
+                    }
                 }
+                // While a part needs a result, one of its runs may end only for an older one.
+                Deed::Aborted { host, run, others } => {
+                    let is_needed = self.driver.is_working() && self.driver.is_open(run.part);
+                    if is_needed && self.setup.kind != Kind::Gang {
+                        oracle.on_stopped_for((host, run), &others);
+                    }
+                }
+                Deed::Detached(run) => oracle.on_detached(run),
+                Deed::LimitRaised => oracle.reach("a limit was raised"),
+                Deed::Prepaid => oracle.reach("a result was prepaid"),
             }
-            self.driver.on_payment_ended(part, on, stored);
         }
     }
 
-    /// Stores an execution durably, so that it can be paid.
-    fn accept(
-        &mut self,
-        execution: Box<Accepted>,
-        run: DeliveredRun,
-        weather: &Weather,
-        oracle: &mut Oracle,
-    ) -> Result<(), Failure> {
-        self.sync(weather, oracle)?;
-        self.machine().log(Event::Accepted {
-            part: run.id.part,
-            execution,
-        });
-        oracle.on_result(run.id.part, run.execution);
-        if self.setup.has(Bug::PayBeforeSync) {
-            oracle.on_dispensable(run.host, run.id);
-        } else {
-            self.sync(weather, oracle)?;
-        }
-        self.machine().link(run.host).forget(run.id);
-        run.keep();
-        Ok(())
-    }
-
-    /// Syncs the journal and releases the results in it, unless the disk is full.
+    /// Syncs the journal and the results in it, unless the disk is full.
     fn sync(&mut self, weather: &Weather, oracle: &mut Oracle) -> Result<(), Failure> {
         if weather.has(Fault::FullDisk(ME)) {
-            return Err(Failure::unavailable("the disk is full"));
+            return Err(Failure::internal("the disk is full"));
         }
         let machine = self.machine();
         machine.synced = machine.journal.len();
-        machine.unsynced.clear();
         oracle.on_synced();
-        self.flush(oracle);
         Ok(())
-    }
-
-    const fn new_funds(&mut self, limit: Uftns) -> Funds {
-        Funds {
-            slot: Slot {
-                escrow: Hash::ZERO,
-                index: self.machine().next_number() as u32,
-            },
-            limit,
-        }
-    }
-
-    fn attempt(&mut self, id: AttemptId) -> &mut Attempt {
-        self.machine().attempts.get_mut(&id).unwrap()
     }
 
     const fn machine(&mut self) -> &mut Machine {
         &mut self.driver.effects
-    }
-}
-
-fn result(host: NodeId, exit: Exit, ran_ms: u64) -> PartResult {
-    let run = PartRun {
-        host,
-        agent: None,
-        fuel: 0,
-        wall_us: ran_ms * 1_000,
-        cpu_us: 0,
-        peak_memory_bytes: 0,
-        reported_energy_mj: 0,
-        energy_method: EnergyMethod::ClassDefault,
-        footprint: None,
-        usage: None,
-        cost_uftns: Uftns::ZERO,
-        payment: None,
-        is_verified: false,
-    };
-    PartResult {
-        output: BlobRef::of(b""),
-        exit,
-        run: Some(run),
     }
 }

@@ -1,6 +1,6 @@
 //! Scenarios with chosen faults, in the simulation. Its oracle checks the invariants as well.
 
-use mesh30k_ledger::types::NodeId;
+use mesh30k_ledger::types::{NodeId, TimeMs, Uftns};
 use mesh30k_types::output::Exit;
 
 use super::{Ending, Fault, Kind, ME, MINUTE_MS, Schedule, Setup, simulate};
@@ -222,6 +222,53 @@ fn wasi_job_leaves_a_silent_host_within_seconds() {
             starts(&ending)
         );
     }
+}
+
+#[test]
+fn results_within_the_credit_wait_for_no_block_and_are_paid_together_a_day_later() {
+    let setup = Setup::new(Kind::PaidWasi, vec![SECOND_MS; 10], &[0, 2]);
+    let ending = run(&setup, &[(Fault::LedgerOutage, 0, 24 * 60 * MINUTE_MS)]);
+    assert_eq!(ending.record.state(), TaskState::Done);
+    assert!(ending.record.ended() < Some(TimeMs(20 * SECOND_MS)));
+    assert_eq!(
+        (ending.oracle.payments, ending.record.bill().owed_uftns),
+        (1, Uftns::ZERO)
+    );
+}
+
+#[test]
+fn result_above_the_credit_is_paid_first_and_survives_a_crash_of_either_side() {
+    for node in [ME, A] {
+        for crash_ms in (60..70).map(|second| second * SECOND_MS) {
+            let crash = (Fault::Crash(node), crash_ms, crash_ms + 20 * SECOND_MS);
+            let ending = one_part(Kind::PaidWasi, 55 * SECOND_MS, &[0, 1], &[crash]);
+            let outcome = (
+                starts(&ending).len(),
+                ending.oracle.payments,
+                ending.record.state(),
+            );
+            assert_eq!(outcome, (1, 1, TaskState::Done), "{node} at {crash_ms} ms");
+        }
+    }
+}
+
+#[test]
+fn cancellation_does_not_wait_for_a_prepayment_and_a_retry_collects_its_result() {
+    let mut faults = vec![
+        (Fault::LedgerOutage, 0, 5 * MINUTE_MS),
+        (Fault::Cancellation, 100_000, 101_000),
+    ];
+    let ending = one_part(Kind::PaidWasi, 55 * SECOND_MS, &[0, 1], &faults);
+    assert!(ending.record.ended() < Some(TimeMs(105_000)));
+
+    faults.push((Fault::Retry, 8 * MINUTE_MS, 8 * MINUTE_MS + SECOND_MS));
+    let ending = one_part(Kind::PaidWasi, 55 * SECOND_MS, &[0, 1], &faults);
+    let outcome = (
+        starts(&ending).len(),
+        ending.oracle.payments,
+        ending.record.state(),
+    );
+    assert_eq!(outcome, (1, 1, TaskState::Done));
 }
 
 #[test]

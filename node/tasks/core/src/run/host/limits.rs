@@ -21,14 +21,13 @@ pub(in crate::run) const PLACE_BYTES: usize = 256 << 10;
 /// Maximum number of one requester's free runs, including those that have ended.
 pub(in crate::run) const FREE_RUNS_MAX: usize = 1_024;
 /// Maximum number of paid runs, of one requester and of all.
-const PAID_RUNS_MAX: usize = 256;
-const ALL_PAID_RUNS_MAX: usize = 1_024;
-/// Maximum number of one requester's paid jobs in progress, per sandbox slot. It bounds the work
-/// that the requester can start before its credit is checked again.
-const JOBS_PER_SLOT_MAX: usize = 4;
-/// A requester with this many bytes of unpaid output gets no further paid runs.
+const PAID_RUNS_MAX: usize = 512;
+const ALL_PAID_RUNS_MAX: usize = 2_048;
+/// Number of places for one requester's paid jobs in progress, per sandbox slot.
+const PAID_PLACES_PER_SLOT: usize = 128;
+/// A requester with this many bytes of uncollected output gets no further paid runs.
 const UNPAID_BYTES_MAX: u64 = 1 << 30;
-/// A result that has waited this long for its payment gives way to a new order. Strangers could
+/// A result that has waited this long for its requester gives way to a new order. Strangers could
 /// otherwise fill the table.
 const UNPAID_MS: u64 = 3_600_000;
 
@@ -147,7 +146,6 @@ fn check_in_progress(requester: &Requester, terms: &Terms, limits: Limits) -> Re
         Billing::Own | Billing::Paid { is_job: false, .. } => {}
         Billing::Free => {
             let free = || in_progress().filter(|other| other.billing == Billing::Free);
-            let places = |other: &Terms| other.argument_bytes.div_ceil(PLACE_BYTES).max(1);
             let free_places = PLACES.saturating_sub(free().map(places).sum());
             let own: usize = free()
                 .filter(|other| other.token == terms.token)
@@ -163,12 +161,18 @@ fn check_in_progress(requester: &Requester, terms: &Terms, limits: Limits) -> Re
         Billing::Paid { is_job: true, .. } => {
             let jobs = in_progress()
                 .filter(|other| matches!(other.billing, Billing::Paid { is_job: true, .. }));
-            if jobs.count() >= JOBS_PER_SLOT_MAX.saturating_mul(limits.sandbox_slots as usize) {
+            let places_max = PAID_PLACES_PER_SLOT.saturating_mul(limits.sandbox_slots as usize);
+            if jobs.map(places).sum::<usize>() >= places_max {
                 return Err(too_many_runs());
             }
         }
     }
     Ok(())
+}
+
+/// Returns the number of places that a run in progress takes.
+fn places(terms: &Terms) -> usize {
+    terms.argument_bytes.div_ceil(PLACE_BYTES).max(1)
 }
 
 /// Returns the number of runs, and the size of their results in bytes.

@@ -8,19 +8,20 @@ mod run;
 use std::collections::{BTreeMap, VecDeque};
 use std::ops::Bound;
 
-use mesh30k_ledger::types::{Hash, NodeId, SpanMs, TimeMs};
+use mesh30k_ledger::types::{NodeId, SpanMs, TimeMs, Uftns};
+use mesh30k_payments::{Credit, Income};
 use mesh30k_types::failure::Failure;
 use mesh30k_types::time::MeshTimeUs;
 
 pub use self::limits::Limits;
 use self::requester::Requester;
-use self::run::{Attention, Delivery, Hold, Run, State};
+use self::run::{Attention, Hold, Run, State};
 pub use self::run::{Billing, RunEvent, Terms};
 use super::protocol::{
     Applied, Changes, Command, Commands, Cursor, Epoch, Report, Session, StartTimes, Superseded,
     Watch,
 };
-use crate::order::{INLINE_BYTES_MAX, KEEP_MS, RunId, Slot};
+use crate::order::{INLINE_BYTES_MAX, KEEP_MS, RunId};
 
 /// A run is an orphan after a requester that is online has ignored it for this long.
 pub(super) const ORPHAN_MS: u64 = 600_000;
@@ -66,7 +67,7 @@ pub struct Admitted<O> {
 pub enum HostAction<O> {
     /// Execute the order, and report what happens to [`HostRuns::on_event`].
     Execute(O),
-    /// Continue the job or seal the result with the funds of this order.
+    /// Continue the job with the price limit of this order.
     Amend(O),
     /// Keep the program from starting, and report [`RunEvent::Withdrawn`] if it had not.
     Withdraw,
@@ -79,8 +80,8 @@ pub enum HostAction<O> {
     Store { after_ms: u64 },
     /// End the execution, and delete the result.
     Forget,
-    /// Delete the result, which was paid.
-    Settle,
+    /// Delete the result of a paid run, which was delivered.
+    ForgetDelivered,
 }
 
 /// A run whose work would be lost if this host left now.
@@ -93,6 +94,8 @@ pub struct RunAtRisk {
 /// The runs of a host. After each call, carry out [`Self::next_action`] until there is none.
 #[derive(Debug)]
 pub struct HostRuns<O> {
+    /// Model calls take the same credit as runs.
+    pub credit: Credit,
     requesters: BTreeMap<NodeId, Requester>,
     /// The last serial number or epoch that was used.
     last_number: u64,
@@ -102,45 +105,38 @@ pub struct HostRuns<O> {
 impl<O> HostRuns<O> {
     /// Creates an empty table. Serial numbers and epochs follow `first_number`, which must differ
     /// after a restart.
-    pub const fn new(first_number: u64) -> Self {
+    pub const fn new(first_number: u64, credit: Credit) -> Self {
         Self {
+            credit,
             requesters: BTreeMap::new(),
             last_number: first_number,
             actions: VecDeque::new(),
         }
     }
 
-    /// Adds a result that was stored `age_ms` ago, before a restart. A paid one must be sealed
-    /// again.
+    /// Adds a result that was stored `age_ms` ago, before a restart. The restart has forgiven
+    /// all debts, so a paid one is charged again.
     pub fn restore(
         &mut self,
         run: RunRef,
         terms: Terms,
-        output_bytes: u64,
+        (output_bytes, price): (u64, Uftns),
         age_ms: u64,
         now: TimeMs,
     ) {
         // The clock may have been set back, and a serial number must not repeat.
         self.last_number = self.last_number.max(run.serial);
         self.remove(run.requester, &run.id);
-        let delivery = if terms.billing.funds().is_some() {
-            Delivery::Sealing
-        } else {
-            Delivery::Open
-        };
-        let restored = Run {
+        let mut restored = Run {
             serial: run.serial,
             terms,
-            state: State::Finished {
-                ran_ms: 0,
-                output_bytes,
-                delivery,
-            },
+            state: terms.billing.finished(0, output_bytes, price),
             hold: Hold::None,
             checkpoint_version: 0,
             expires: Some(now.plus_ms(KEEP_MS.saturating_sub(age_ms))),
             attention: Attention::Ignored { since: now },
         };
+        restored.deliver_on_credit(&mut self.credit, now);
         self.requester(run.requester, now)
             .runs
             .insert(run.id, restored);
@@ -191,8 +187,8 @@ impl<O> HostRuns<O> {
     }
 
     /// Returns `None` if a watch has nothing to report. Otherwise returns how long to collect
-    /// further changes.
-    pub fn batch_delay_ms(&self, from: NodeId, watch: &Watch) -> Option<u64> {
+    /// further changes, counted from the first.
+    pub fn batch_delay_ms(&self, from: NodeId, watch: &Watch, round_trip_ms: u64) -> Option<u64> {
         let Some(requester) = self
             .requesters
             .get(&from)
@@ -201,6 +197,12 @@ impl<O> HostRuns<O> {
             return Some(0);
         };
         changes_after(requester, watch.after).next()?;
+
+        // The next watch takes a round trip to arrive, and a short run ends before that.
+        let mut changed = changes_after(requester, watch.after);
+        if changed.all(|(_, id)| requester.runs.get(&id).is_some_and(Run::is_under_way)) {
+            return Some(round_trip_ms);
+        }
         let mut queued = requester
             .runs
             .values()
@@ -238,7 +240,7 @@ impl<O> HostRuns<O> {
             };
             reports.push(Report {
                 run: id,
-                funds: run.terms.billing.funds(),
+                limit: run.terms.billing.limit(),
                 start: if let Hold::Started(start) = run.hold {
                     Some(start)
                 } else {
@@ -305,6 +307,7 @@ impl<O> HostRuns<O> {
         }
         if was_in_progress && !run.is_in_progress() {
             run.expires = Some(now.plus_ms(KEEP_MS));
+            run.deliver_on_credit(&mut self.credit, now);
         }
         match run.state {
             State::Failed(_) | State::Withdrawn => self.actions.push_back((of, HostAction::Forget)),
@@ -312,7 +315,8 @@ impl<O> HostRuns<O> {
             State::Finished { ran_ms, .. }
                 if was_in_progress && run.terms.billing != Billing::Own =>
             {
-                let after_ms = if ran_ms < SHORT_RUN_MS {
+                // A result that is paid first must not be lost afterwards.
+                let after_ms = if ran_ms < SHORT_RUN_MS && run.withheld_price().is_none() {
                     STORE_DELAY_MS
                 } else {
                     0
@@ -321,39 +325,15 @@ impl<O> HostRuns<O> {
             }
             State::Queued | State::Running { .. } | State::Finished { .. } => {}
         }
-        if matches!(run.attention, Attention::Followed { .. }) {
-            requester.report(of.id);
-        }
+        requester.on_changed(of.id);
     }
 
-    /// Removes the run of `work` that `from` has paid from `slot`.
-    pub fn on_paid(&mut self, from: NodeId, slot: Slot, work: Hash) {
-        let Some(requester) = self.requesters.get_mut(&from) else {
-            return;
-        };
-        let is_paid = |run: &Run| {
-            run.terms
-                .billing
-                .funds()
-                .is_some_and(|funds| funds.slot == slot)
-        };
-        let Some((&id, _)) = requester
-            .runs
-            .iter()
-            .find(|(id, run)| id.work == work && is_paid(run))
-        else {
-            return;
-        };
-        if let Some(run) = requester.remove(&id) {
-            self.actions.push_back((
-                RunRef {
-                    requester: from,
-                    id,
-                    serial: run.serial,
-                },
-                HostAction::Settle,
-            ));
-        }
+    /// Credits a payment. `of` is the run whose own receipt it has paid, if there is one.
+    pub fn on_paid(&mut self, income: Income, of: Option<RunRef>, now: TimeMs) {
+        let prepaid = of.and_then(|run| self.deliver_prepaid(run));
+        self.credit
+            .on_paid(income, prepaid.unwrap_or_default(), now);
+        self.deliver_on_credit(now);
     }
 
     /// Notes that a requester is online, and could ask for its runs.
@@ -378,6 +358,9 @@ impl<O> HostRuns<O> {
 
     /// Applies the timeouts. Call it every few seconds.
     pub fn sweep(&mut self, now: TimeMs) {
+        self.credit.expire(now);
+        self.deliver_on_credit(now);
+
         let mut expired = Vec::new();
         let mut abandoned = Vec::new();
         for (&node, requester) in &self.requesters {
@@ -461,6 +444,31 @@ impl<O> HostRuns<O> {
         at_risk
     }
 
+    /// Delivers a result if it is withheld, and returns its price.
+    fn deliver_prepaid(&mut self, of: RunRef) -> Option<Uftns> {
+        let requester = self.requesters.get_mut(&of.requester)?;
+        let run = requester.runs.get_mut(&of.id)?;
+        let price = run.withheld_price().filter(|_| run.serial == of.serial)?;
+        run.deliver();
+        requester.on_changed(of.id);
+        Some(price)
+    }
+
+    /// Delivers the withheld results that fit their requesters' credit by now.
+    fn deliver_on_credit(&mut self, now: TimeMs) {
+        for requester in self.requesters.values_mut() {
+            let mut delivered = Vec::new();
+            for (id, run) in &mut requester.runs {
+                if run.deliver_on_credit(&mut self.credit, now) {
+                    delivered.push(*id);
+                }
+            }
+            for id in delivered {
+                requester.on_changed(id);
+            }
+        }
+    }
+
     fn on_command(
         &mut self,
         from: NodeId,
@@ -490,7 +498,8 @@ impl<O> HostRuns<O> {
         match command {
             Command::Order(admitted) | Command::Amend(admitted) if run.is_paid() => {
                 let Admitted { order, terms } = admitted?;
-                if terms.billing.funds().is_some_and(|funds| run.amend(funds)) {
+                if terms.billing.limit().is_some_and(|limit| run.amend(limit)) {
+                    run.deliver_on_credit(&mut self.credit, now);
                     self.actions.push_back((of, HostAction::Amend(order)));
                 }
             }
@@ -567,16 +576,19 @@ impl<O> HostRuns<O> {
         else {
             return;
         };
-        if !matches!(run.state, State::Failed(_) | State::Withdrawn) {
-            self.actions.push_back((
-                RunRef {
-                    requester: node,
-                    id: *id,
-                    serial: run.serial,
-                },
-                HostAction::Forget,
-            ));
-        }
+        let action = match run.state {
+            State::Failed(_) | State::Withdrawn => return,
+            State::Finished { .. } if run.is_paid() && run.withheld_price().is_none() => {
+                HostAction::ForgetDelivered
+            }
+            State::Queued | State::Running { .. } | State::Finished { .. } => HostAction::Forget,
+        };
+        let removed = RunRef {
+            requester: node,
+            id: *id,
+            serial: run.serial,
+        };
+        self.actions.push_back((removed, action));
     }
 
     /// Like [`Self::session`], for a request that has just arrived.

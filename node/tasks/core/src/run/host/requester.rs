@@ -78,6 +78,14 @@ impl Requester {
         self.changes.insert(self.version, id);
     }
 
+    /// Reports a run if the session follows it.
+    pub(super) fn on_changed(&mut self, id: RunId) {
+        let attention = self.runs.get(&id).map(|run| run.attention);
+        if let Some(Attention::Followed { .. }) = attention {
+            self.report(id);
+        }
+    }
+
     pub(super) fn remove(&mut self, id: &RunId) -> Option<Run> {
         let run = self.runs.remove(id)?;
         if let Attention::Followed { version } = run.attention {

@@ -1,10 +1,11 @@
 //! The state machine of one run on its host.
 
-use mesh30k_ledger::types::{TimeMs, Uftns};
+use mesh30k_ledger::types::{AccountId, TimeMs, Uftns};
+use mesh30k_payments::Credit;
 use mesh30k_types::agent_name::AgentName;
 use mesh30k_types::failure::Failure;
 
-use crate::run::protocol::{Funds, Started, Status};
+use crate::run::protocol::{Started, Status};
 
 /// Who pays for a run.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -12,9 +13,12 @@ pub enum Billing {
     /// The host is the requester. No limit of the table applies.
     Own,
     Free,
-    /// `is_job` is true for a WASI job, and false for a call to an attached agent.
     Paid {
-        funds: Funds,
+        /// The account of the requester's node, whose credit the result takes.
+        account: AccountId,
+        /// The highest price that the requester pays.
+        limit: Uftns,
+        /// True for a WASI job, and false for a call to an attached agent.
         is_job: bool,
     },
 }
@@ -46,18 +50,16 @@ pub enum RunEvent {
     Ready,
     /// The held run has started.
     Started(Started),
-    /// The limit of these funds does not cover the job so far, or the result. It must be at least
-    /// `least`.
+    /// The job has paused at this price limit, and needs one of at least `least`.
     Unfunded {
-        funds: Funds,
+        limit: Uftns,
         least: Uftns,
     },
     /// The program has ended, and left an output archive of this size.
     Finished {
         output_bytes: u64,
+        price: Uftns,
     },
-    /// The result is encrypted and signed for these funds.
-    Sealed(Funds),
     Failed(Failure),
     Withdrawn,
 }
@@ -74,6 +76,7 @@ pub(super) enum State {
     Finished {
         ran_ms: u64,
         output_bytes: u64,
+        price: Uftns,
         delivery: Delivery,
     },
     Failed(Failure),
@@ -93,8 +96,7 @@ pub(super) enum Step {
 /// Whether a result can be handed out. Only a paid one has to wait.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Delivery {
-    Sealing,
-    Unfunded(Uftns),
+    Withheld,
     Open,
 }
 
@@ -130,12 +132,26 @@ pub(super) enum Attention {
 }
 
 impl Billing {
-    /// Returns the funds of a paid run.
-    pub const fn funds(self) -> Option<Funds> {
-        if let Self::Paid { funds, .. } = self {
-            Some(funds)
+    /// Returns the price limit of a paid run.
+    pub const fn limit(self) -> Option<Uftns> {
+        if let Self::Paid { limit, .. } = self {
+            Some(limit)
         } else {
             None
+        }
+    }
+
+    /// Returns the state of a run that has just finished.
+    pub(super) const fn finished(self, ran_ms: u64, output_bytes: u64, price: Uftns) -> State {
+        let delivery = match self {
+            Self::Paid { .. } => Delivery::Withheld,
+            Self::Own | Self::Free => Delivery::Open,
+        };
+        State::Finished {
+            ran_ms,
+            output_bytes,
+            price,
+            delivery,
         }
     }
 }
@@ -143,13 +159,11 @@ impl Billing {
 impl Run {
     /// Applies an event. Returns `false` if it does not fit the state, and so changes nothing.
     pub(super) fn apply(&mut self, event: RunEvent, now: TimeMs) -> bool {
-        let funds = self.terms.billing.funds();
+        let billing = self.terms.billing;
         match (&mut self.state, event) {
             (State::Failed(_) | State::Withdrawn, _) => return false,
-            // An event about earlier funds was overtaken by an amendment.
-            (_, RunEvent::Unfunded { funds: of, .. } | RunEvent::Sealed(of))
-                if Some(of) != funds =>
-            {
+            // An amendment has overtaken the event.
+            (_, RunEvent::Unfunded { limit, .. }) if Some(limit) != billing.limit() => {
                 return false;
             }
 
@@ -177,22 +191,15 @@ impl Run {
                 *step = Step::Unfunded(least)
             }
 
-            (State::Queued | State::Running { .. }, RunEvent::Finished { output_bytes }) => {
-                let delivery = if funds.is_some() {
-                    Delivery::Sealing
-                } else {
-                    Delivery::Open
-                };
-                self.state = State::Finished {
-                    ran_ms: self.running_ms(now),
+            (
+                State::Queued | State::Running { .. },
+                RunEvent::Finished {
                     output_bytes,
-                    delivery,
-                };
+                    price,
+                },
+            ) => {
+                self.state = billing.finished(self.running_ms(now), output_bytes, price);
             }
-            (State::Finished { delivery, .. }, RunEvent::Unfunded { least, .. }) => {
-                *delivery = Delivery::Unfunded(least);
-            }
-            (State::Finished { delivery, .. }, RunEvent::Sealed(_)) => *delivery = Delivery::Open,
 
             (_, RunEvent::Failed(failure)) => self.state = State::Failed(failure),
             _ => return false,
@@ -200,13 +207,48 @@ impl Run {
         true
     }
 
-    /// Replaces the funds of a paid run. Returns `false` if it has them already, or no longer needs
-    /// any.
-    pub(super) fn amend(&mut self, new: Funds) -> bool {
-        let Billing::Paid { funds, .. } = &mut self.terms.billing else {
+    /// Delivers a withheld result if its order and its requester's credit cover the price. Returns
+    /// whether it did.
+    pub(super) fn deliver_on_credit(&mut self, credit: &mut Credit, now: TimeMs) -> bool {
+        let Billing::Paid { account, limit, .. } = self.terms.billing else {
             return false;
         };
-        if std::mem::replace(funds, new) == new {
+        let Some(price) = self.withheld_price() else {
+            return false;
+        };
+        if price > limit.min(credit.available(&account)) {
+            return false;
+        }
+        credit.charge(account, price, now);
+        self.deliver();
+        true
+    }
+
+    /// Returns the price of a result that is not delivered yet.
+    pub(super) const fn withheld_price(&self) -> Option<Uftns> {
+        match self.state {
+            State::Finished {
+                price,
+                delivery: Delivery::Withheld,
+                ..
+            } => Some(price),
+            _ => None,
+        }
+    }
+
+    pub(super) const fn deliver(&mut self) {
+        if let State::Finished { delivery, .. } = &mut self.state {
+            *delivery = Delivery::Open;
+        }
+    }
+
+    /// Replaces the price limit of a paid run. Returns `false` if it has that already, or no longer
+    /// needs one.
+    pub(super) fn amend(&mut self, new: Uftns) -> bool {
+        let Billing::Paid { limit, .. } = &mut self.terms.billing else {
+            return false;
+        };
+        if std::mem::replace(limit, new) == new {
             return false;
         }
         match &mut self.state {
@@ -214,8 +256,7 @@ impl Run {
                 step: step @ Step::Unfunded(_),
                 ..
             } => *step = Step::Working,
-            State::Finished { delivery, .. } => *delivery = Delivery::Sealing,
-            State::Queued | State::Running { .. } => {}
+            State::Queued | State::Running { .. } | State::Finished { .. } => {}
             State::Failed(_) | State::Withdrawn => return false,
         }
         true
@@ -224,6 +265,7 @@ impl Run {
     /// Returns what the requester sees. `result` stands for the delivery.
     pub(super) fn status<D>(&self, result: D, now: TimeMs) -> Status<D> {
         let running_ms = self.running_ms(now);
+        let limit = self.terms.billing.limit();
         match self.state {
             State::Queued => Status::Queued,
             State::Running {
@@ -237,18 +279,14 @@ impl Run {
             State::Running {
                 step: Step::Unfunded(least),
                 ..
-            }
-            | State::Finished {
-                delivery: Delivery::Unfunded(least),
-                ..
             } => Status::NeedsFunds(least),
+            State::Finished { price, .. } if limit.is_some_and(|limit| price > limit) => {
+                Status::NeedsFunds(price)
+            }
             State::Finished {
-                delivery: Delivery::Sealing,
+                delivery: Delivery::Withheld,
                 ..
-            } => Status::Running {
-                running_ms,
-                fuel: u64::MAX,
-            },
+            } => Status::Withheld(result),
             State::Finished {
                 delivery: Delivery::Open,
                 ..
@@ -268,6 +306,18 @@ impl Run {
 
     pub(super) const fn is_in_progress(&self) -> bool {
         matches!(self.state, State::Queued | State::Running { .. })
+    }
+
+    /// Returns whether the run only waits or works, so that its requester has nothing to do.
+    pub(super) const fn is_under_way(&self) -> bool {
+        matches!(
+            self.state,
+            State::Queued
+                | State::Running {
+                    step: Step::Working,
+                    ..
+                }
+        )
     }
 
     pub(super) const fn is_paid(&self) -> bool {

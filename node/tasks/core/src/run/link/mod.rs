@@ -21,7 +21,7 @@ use super::protocol::{
 };
 use crate::order::RunId;
 
-/// Timeout of a request. It covers the host's wait for an escrow, and its longest hold of a watch.
+/// Timeout of a request. It covers the host's wait for a block, and its longest hold of a watch.
 const TIMEOUT_MS: u64 = 8_000;
 /// The same if a run is [urgent](Patience::is_urgent).
 const URGENT_TIMEOUT_MS: u64 = 4_000;
@@ -79,6 +79,26 @@ pub enum Request {
     Commands(Commands<()>),
     Watch(Watch),
     StartTimes(StartTimes),
+}
+
+/// What a task wants of a run that it has ordered.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum RunCommand {
+    /// Ask for the run again: with a new price limit, or because its output could not be fetched.
+    Renew(Plan),
+    /// End the run unless its program has started.
+    Withdraw,
+    /// End the run. A native program that has started gets SIGTERM, and has a result.
+    Stop,
+    /// Give a ready run its start time.
+    StartAt(MeshTimeUs),
+    /// Remove the run from the host, whether or not this link has ordered it.
+    Release,
+    /// Stop following a run whose host has not confirmed its stop. The stop is still repeated, like
+    /// a release, but the host keeps the result.
+    Detach,
+    /// Stop following the run, but leave it on the host.
+    Forget,
 }
 
 /// What the requester knows besides this link.
@@ -193,60 +213,17 @@ impl<D: Clone> Link<D> {
         self.add(id, run, renewal(&plan));
     }
 
-    /// Asks for a run again: with the new funds in `plan`, or because its output could not be
-    /// fetched.
-    pub fn renew(&mut self, id: RunId, plan: Plan) {
-        let Some(run) = self.runs.get_mut(&id).filter(|run| !run.is_over()) else {
-            return;
-        };
-        run.plan = plan;
-        let command = if run.is_ordering() {
-            Command::Order(())
-        } else {
-            renewal(&plan)
-        };
-        if !run.is_pending() {
-            run.state = State::Accepted;
+    /// Carries out a task's command.
+    pub fn command(&mut self, id: RunId, command: RunCommand, now: TimeMs) {
+        match command {
+            RunCommand::Renew(plan) => self.renew(id, plan),
+            RunCommand::Withdraw => self.wish(id, Wish::Withdraw, Command::Withdraw),
+            RunCommand::Stop => self.wish(id, Wish::Stop { since: now }, Command::Stop),
+            RunCommand::StartAt(at) => _ = self.start_times.insert(id, at),
+            RunCommand::Release => self.let_go(id, Command::Release, now),
+            RunCommand::Detach => self.let_go(id, Command::Stop, now),
+            RunCommand::Forget => self.forget(id),
         }
-        self.outbox.insert(id, command);
-        self.changed.insert(id);
-    }
-
-    /// Ends a run unless its program has started.
-    pub fn withdraw(&mut self, id: RunId) {
-        self.wish(id, Wish::Withdraw, Command::Withdraw);
-    }
-
-    /// Ends a run. A native program that has started gets SIGTERM, and has a result.
-    pub fn stop(&mut self, id: RunId, now: TimeMs) {
-        self.wish(id, Wish::Stop { since: now }, Command::Stop);
-    }
-
-    /// Gives a ready run its start time.
-    pub fn start_at(&mut self, id: RunId, at: MeshTimeUs) {
-        self.start_times.insert(id, at);
-    }
-
-    /// Removes a run from the host, whether or not this link has ordered it.
-    pub fn release(&mut self, id: RunId, now: TimeMs) {
-        self.forget(id);
-        self.outbox.insert(id, Command::Release);
-        self.used = now;
-    }
-
-    /// Stops following a run whose host has not confirmed its stop. The stop is still repeated,
-    /// like a release, but the host keeps the result.
-    pub fn detach(&mut self, id: RunId, now: TimeMs) {
-        self.forget(id);
-        self.outbox.insert(id, Command::Stop);
-        self.used = now;
-    }
-
-    /// Stops following a run, but leaves it on the host.
-    pub fn forget(&mut self, id: RunId) {
-        self.runs.remove(&id);
-        self.outbox.remove(&id);
-        self.start_times.remove(&id);
     }
 
     /// Returns what is known about a run.
@@ -459,6 +436,35 @@ impl<D: Clone> Link<D> {
         self.commands.not_before = TimeMs(0);
     }
 
+    fn renew(&mut self, id: RunId, plan: Plan) {
+        let Some(run) = self.runs.get_mut(&id).filter(|run| !run.is_over()) else {
+            return;
+        };
+        run.plan = plan;
+        let command = if run.is_ordering() {
+            Command::Order(())
+        } else {
+            renewal(&plan)
+        };
+        if !run.is_pending() {
+            run.state = State::Accepted;
+        }
+        self.outbox.insert(id, command);
+        self.changed.insert(id);
+    }
+
+    fn let_go(&mut self, id: RunId, last: Command<()>, now: TimeMs) {
+        self.forget(id);
+        self.outbox.insert(id, last);
+        self.used = now;
+    }
+
+    fn forget(&mut self, id: RunId) {
+        self.runs.remove(&id);
+        self.outbox.remove(&id);
+        self.start_times.remove(&id);
+    }
+
     fn wish(&mut self, id: RunId, wish: Wish, command: Command<()>) {
         if let Some(run) = self.runs.get_mut(&id).filter(|run| run.is_pending()) {
             run.wish = wish;
@@ -608,7 +614,7 @@ impl<D: Clone> Link<D> {
 
 /// Returns the command that asks for a run without ever starting it.
 const fn renewal(plan: &Plan) -> Command<()> {
-    if plan.funds.is_some() {
+    if plan.limit.is_some() {
         Command::Amend(())
     } else {
         Command::Follow

@@ -1,11 +1,10 @@
 //! How a requester treats one run: how long it waits for a silent host, and how slow the run may
 //! be.
 
-use mesh30k_ledger::types::{AgentId, NetworkKind};
+use mesh30k_ledger::types::{AgentId, NetworkKind, Uftns};
 
 use crate::order::{Work, fuel_for};
 use crate::record::Submission;
-use crate::run::protocol::Funds;
 use crate::schedule::Candidate;
 
 /// The shortest patience with the host of a WASI job, which can run twice without harm.
@@ -29,8 +28,8 @@ const FUEL_PER_MS_MIN: u64 = 100_000;
 /// What a [`Link`](super::Link) must know about a run.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Plan {
-    /// `None` for a free run.
-    pub funds: Option<Funds>,
+    /// The highest price that the requester pays. `None` for a free run.
+    pub limit: Option<Uftns>,
     /// About the encoded size of the order.
     pub order_bytes: usize,
     pub patience: Patience,
@@ -83,13 +82,13 @@ impl Plan {
         submission: &Submission,
         work: &Work,
         (candidate, agent): (&Candidate, Option<AgentId>),
-        funds: Option<Funds>,
+        limit: Option<Uftns>,
         kind: NetworkKind,
         is_last_host: bool,
     ) -> Self {
         let spec = &submission.spec;
         let options = &spec.options;
-        let is_patient = funds.is_none() && submission.is_patient(kind);
+        let is_patient = limit.is_none() && submission.is_patient(kind);
         let is_awaited = spec.program.connectivity().ranks.is_some();
         let on_silence = match (is_patient, options.is_group(), options.timeout_ms) {
             _ if is_awaited => OnSilence::GiveUp,
@@ -114,8 +113,7 @@ impl Plan {
                 let bytes = job
                     .blobs()
                     .fold(0, |sum: u64, blob| sum.saturating_add(blob.size));
-                let paid_fuel =
-                    funds.map_or(u64::MAX, |funds| fuel_for(candidate.rate, funds.limit));
+                let paid_fuel = limit.map_or(u64::MAX, |limit| fuel_for(candidate.rate, limit));
                 let setup_ms = SETUP_MS.saturating_add(bytes / BYTES_PER_MS_MIN);
                 Some(Pace {
                     setup_ms,
@@ -127,7 +125,7 @@ impl Plan {
         // The machines of a private mesh often vanish without closing their connections.
         let is_urgent = options.together || pace.is_some() && kind.trusts_reports();
         Self {
-            funds,
+            limit,
             order_bytes: work.order_bytes(),
             patience: Patience {
                 base_ms,

@@ -38,6 +38,8 @@ pub enum Phase {
 pub enum Outcome<D> {
     /// The run continues with a limit of at least this amount.
     NeedsFunds(Uftns),
+    /// The host has sent only the receipt. The link goes on waiting for the output.
+    Withheld(D),
     Finished(D),
     /// The program has not started, and never will.
     Withdrawn,
@@ -151,7 +153,10 @@ impl<D> Run<D> {
 
     /// Returns whether the requester waits for the host.
     pub(super) const fn is_pending(&self) -> bool {
-        !matches!(self.state, State::Concluded(_))
+        match &self.state {
+            State::Concluded(outcome) => matches!(outcome, Outcome::Withheld(_)),
+            _ => true,
+        }
     }
 
     /// Returns whether the run is over without a result. A run with a result, or without funds, may
@@ -175,8 +180,10 @@ impl<D> Run<D> {
         self.start = self.start.or(report.start);
         self.checkpoint_version = report.checkpoint_version;
         self.state = match report.status {
-            // The host has not seen the latest funds yet.
-            Status::NeedsFunds(_) | Status::Finished(_) if report.funds != self.plan.funds => {
+            // The host has not seen the latest limit yet.
+            Status::NeedsFunds(_) | Status::Withheld(_) | Status::Finished(_)
+                if report.limit != self.plan.limit =>
+            {
                 State::Accepted
             }
             Status::Queued => {
@@ -197,6 +204,7 @@ impl<D> Run<D> {
             }
             Status::Ready => State::Ready,
             Status::NeedsFunds(least) => State::Concluded(Outcome::NeedsFunds(least)),
+            Status::Withheld(delivery) => State::Concluded(Outcome::Withheld(delivery)),
             Status::Finished(delivery) => State::Concluded(Outcome::Finished(delivery)),
             Status::Failed(failure) => State::Concluded(Outcome::Failed(failure.into())),
             Status::Withdrawn if self.wish == Wish::Finish => {
@@ -275,7 +283,7 @@ impl<D> Run<D> {
         D: Clone,
     {
         let phase = match (&self.state, self.contact) {
-            (State::Concluded(Outcome::Finished(_)), _) => Phase::Collecting,
+            (State::Concluded(Outcome::Withheld(_) | Outcome::Finished(_)), _) => Phase::Collecting,
             (State::Concluded(Outcome::NeedsFunds(_)), _) => Phase::Running,
             (State::Concluded(Outcome::Withdrawn | Outcome::Failed(_)), _) => Phase::Sent,
             (_, Contact::Unanswered) => Phase::Unanswered,
@@ -312,8 +320,13 @@ impl<D> Run<D> {
     }
 
     fn check_pace(&mut self, now: TimeMs) {
-        // A free run that waits can be withdrawn instead.
-        if self.plan.funds.is_none() && !matches!(self.state, State::Running) {
+        // A free run that waits can be withdrawn instead, and a withheld one waits for this node.
+        let is_paced = match self.state {
+            State::Running => true,
+            State::Concluded(_) => false,
+            _ => self.plan.limit.is_some(),
+        };
+        if !is_paced {
             self.paced_since = now;
         }
         let elapsed_ms = now.since_ms(self.paced_since.max(self.excused_until));

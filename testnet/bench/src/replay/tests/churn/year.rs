@@ -7,14 +7,14 @@ use std::collections::BTreeMap;
 
 use mesh30k_config::{NetworkFile, NetworkFileError, founding};
 use mesh30k_ledger::codec::encode;
-use mesh30k_ledger::features::escrow::{EnergyMethod, Seal, TaskReport};
+use mesh30k_ledger::features::escrow::{EnergyMethod, TaskReport};
 use mesh30k_ledger::features::governance::{
     Choice, ElectedRole, ParameterChange, ProposalKind, ProposalStatus, RoleChange,
 };
 use mesh30k_ledger::features::topology::REPUTATION_DAYS;
 use mesh30k_ledger::operation::{
     BatchTransfer, ClaimFaucet, Effect, EscrowOpen, EscrowRelease, MAX_TRANSFERS, Operation,
-    PaymentKey, Propose, RevealKeys, RotateKey, Transfer, TransferItem, Vote,
+    Propose, RotateKey, Transfer, TransferItem, Vote,
 };
 use mesh30k_ledger::outcome::{DueEvent, Outcome};
 use mesh30k_ledger::parameters::Parameter;
@@ -240,7 +240,6 @@ impl Year {
         for (block, execution) in std::mem::take(&mut self.network.blocks) {
             for event in &execution.due {
                 match event {
-                    DueEvent::LockedPaymentPaid { .. } => self.figures.tasks_paid += 1,
                     DueEvent::Proposal {
                         status: ProposalStatus::Active,
                         ..
@@ -300,8 +299,7 @@ impl Year {
         }
     }
 
-    /// Places a task on another volunteer, and pays for its encrypted output. The payout follows an
-    /// hour later.
+    /// Places a task on another volunteer, and pays for it.
     fn run_task(&mut self, requester: usize) {
         let agent = match self.mesh.place(self.network.hosts[requester].node.unwrap()) {
             Ok(agent) if self.network.is_online(agent.host) => agent,
@@ -331,17 +329,13 @@ impl Year {
         };
         let escrow = self.submit(requester, Operation::EscrowOpen(open));
         self.first_escrow.get_or_insert(escrow);
-        let output_key = Hash::of(task.as_bytes());
         let report = TaskReport {
             task,
             part: 0,
             module: Hash::ZERO,
             input: Hash::ZERO,
             output: Hash::ZERO,
-            seal: Some(Seal {
-                ciphertext: Hash::ZERO,
-                lock: Seal::lock_of(&output_key),
-            }),
+            runs: 1,
             exit_code: 0,
             fuel: 1_000_000_000,
             tokens: 0,
@@ -366,25 +360,12 @@ impl Year {
                 extra_ug: 0,
             }),
         );
-        self.commit(1_000);
-        let payment = report.payment_id(&self.network.chain.context);
-        self.submit(
-            worker,
-            Operation::RevealKeys(RevealKeys {
-                keys: vec![PaymentKey {
-                    payment,
-                    output_key,
-                }],
-            }),
-        );
-        self.commit(1_000);
-        let outcomes = self
-            .network
-            .blocks
-            .iter()
-            .rev()
-            .take(2)
-            .flat_map(|(_, execution)| &execution.outcomes);
+        if let Some(Effect::PartReleased(_)) = self.commit(1_000).pop() {
+            self.figures.tasks_paid += 1;
+        }
+
+        let (_, execution) = self.network.blocks.last().unwrap();
+        let outcomes = execution.outcomes.iter();
         let fees_uftns = outcomes.map(|outcome| outcome.fee().0).sum();
         let (lowest, highest) = self
             .figures
@@ -534,9 +515,6 @@ impl Year {
         for hour in 0..days * 24 {
             self.run_hour(hour);
         }
-        // Wait for the last payouts.
-        self.commit(2 * HOUR_MS);
-        self.follow_blocks();
         let Self {
             network,
             figures,

@@ -9,7 +9,7 @@ use mesh30k_ledger::types::{Hash, NodeId, TimeMs};
 use mesh30k_types::native::{Capacity, ResourceRequest};
 
 use super::workload::{Job, PEOPLE, submissions};
-use crate::backlog::{Action, Backlog, Class, Demand, Entry, Hosts, Turn};
+use crate::backlog::{Action, Backlog, Class, Demand, Entry, HostLoad, Hosts, Turn};
 use crate::person::Person;
 use crate::queue::{Claim, Queue, Ticket, tests};
 use crate::schedule::CandidateId;
@@ -266,7 +266,7 @@ impl Mesh<'_> {
             .collect();
         Hosts::Free {
             ranked,
-            has_room: false,
+            load: HostLoad::Full,
         }
     }
 

@@ -1,8 +1,8 @@
-//! A host's limit on unpaid work.
+//! A host's limit on work whose result nobody takes.
 //!
-//! A requester that does not pay gets only the receipt, because the output stays encrypted. It can
-//! still waste the host's time, or guess a short output from its hash. The host therefore counts
-//! the unpaid time of each account in a leaky bucket, and refuses jobs while the bucket is full.
+//! A requester can waste a host's time by cancelling jobs, or by never paying for a withheld result.
+//! The host therefore counts the unpaid time of each account in a leaky bucket, and refuses jobs
+//! while the bucket is full.
 
 use std::collections::BTreeMap;
 
@@ -18,12 +18,12 @@ const ACCOUNTS_MAX: usize = 4_096;
 
 /// The unpaid work that a host has done, by account.
 #[derive(Debug, Default)]
-pub struct Credit {
+pub struct UnpaidTime {
     /// The time at which each account's bucket is empty.
     forgiven: BTreeMap<AccountId, TimeMs>,
 }
 
-impl Credit {
+impl UnpaidTime {
     /// Returns how long `account` must wait before the host accepts another job, in milliseconds. 0
     /// means now.
     pub fn wait_ms(&self, account: &AccountId, now: TimeMs) -> u64 {
@@ -58,16 +58,16 @@ mod tests {
 
     #[test]
     fn account_that_never_pays_gets_a_tenth_of_one_core() {
-        let mut credit = Credit::default();
+        let mut unpaid = UnpaidTime::default();
         let [cheat, other] = [1, 2].map(|byte| AccountId([byte; 20]));
         let day_ms = 86_400_000;
         let mut worked_ms = 0;
         for now in (0..day_ms).step_by(10_000).map(TimeMs) {
-            if credit.wait_ms(&cheat, now) == 0 {
+            if unpaid.wait_ms(&cheat, now) == 0 {
                 worked_ms += 10_000;
-                credit.on_unpaid(cheat, 10_000, now);
+                unpaid.on_unpaid(cheat, 10_000, now);
             }
-            assert_eq!(credit.wait_ms(&other, now), 0);
+            assert_eq!(unpaid.wait_ms(&other, now), 0);
         }
         assert!(
             (day_ms / 10..=day_ms / 10 + ALLOWANCE_MS + 10_000).contains(&worked_ms),

@@ -1,0 +1,103 @@
+//! One receipt for many runs, so that the ledger checks and stores only that one.
+
+use mesh30k_ledger::features::escrow::{MAX_RECEIPT_RUNS, TaskReport};
+use mesh30k_ledger::types::Hash;
+
+/// Returns the report that stands for all of `reports`. The sum of one report is that report.
+///
+/// Returns `None` unless there are 1 to [`MAX_RECEIPT_RUNS`] reports of single runs, which have the
+/// same task, module and agent, and whose sums do not overflow. A report of a model's tokens is not
+/// one of a run.
+pub fn sum_reports(reports: &[TaskReport]) -> Option<TaskReport> {
+    let (first, others) = reports.split_first()?;
+    if reports.len() > MAX_RECEIPT_RUNS as usize || !reports.iter().all(is_single_run) {
+        return None;
+    }
+    others.iter().try_fold(*first, |sum, next| add(&sum, next))
+}
+
+/// Returns whether a report is for a model's tokens. It names no job, like a sum, but has one run.
+///
+/// A host credits such a payment to a model's tab, and any other to its runs, so that none counts
+/// twice.
+pub fn is_for_tokens(report: &TaskReport) -> bool {
+    report.runs == 1 && report.input == Hash::ZERO
+}
+
+fn is_single_run(report: &TaskReport) -> bool {
+    report.runs == 1 && !is_for_tokens(report)
+}
+
+fn add(sum: &TaskReport, next: &TaskReport) -> Option<TaskReport> {
+    let is_alike = (next.task, next.part, next.module) == (sum.task, sum.part, sum.module)
+        && (next.host, next.agent) == (sum.host, sum.agent);
+    if !is_alike {
+        return None;
+    }
+
+    Some(TaskReport {
+        runs: sum.runs.checked_add(1)?,
+        // A sum names no job, so nobody can prove it false.
+        input: Hash::ZERO,
+        output: Hash::ZERO,
+        exit_code: 0,
+        fuel: sum.fuel.checked_add(next.fuel)?,
+        tokens: sum.tokens.checked_add(next.tokens)?,
+        price: sum.price.checked_add(next.price)?,
+        wall_us: sum.wall_us.checked_add(next.wall_us)?,
+        peak_memory_bytes: sum.peak_memory_bytes.max(next.peak_memory_bytes),
+        energy_mj: sum.energy_mj.checked_add(next.energy_mj)?,
+        // The least accurate method, and the highest reading.
+        energy_method: sum.energy_method.max(next.energy_method),
+        intensity_mg_per_kwh: sum.intensity_mg_per_kwh.max(next.intensity_mg_per_kwh),
+        ..*sum
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use mesh30k_ledger::types::{AgentId, Uftns};
+
+    use super::*;
+    use crate::simulated_ledger::receipt;
+
+    #[test]
+    fn sum_states_the_totals_and_names_no_job() {
+        let one = receipt().report;
+        assert_eq!(sum_reports(&[one]), Some(one));
+
+        let sum = sum_reports(&[one; 3]).unwrap();
+        assert_eq!((sum.runs, sum.fuel, sum.price), (3, 3, Uftns(21)));
+        assert_eq!(sum.input, Hash::ZERO);
+    }
+
+    #[test]
+    fn only_single_runs_of_one_task_and_agent_are_summed() {
+        let one = receipt().report;
+        let strangers = [
+            TaskReport { runs: 2, ..one },
+            TaskReport {
+                input: Hash::ZERO,
+                ..one
+            },
+            TaskReport {
+                task: Hash([1; 32]),
+                ..one
+            },
+            TaskReport {
+                agent: AgentId(9),
+                ..one
+            },
+            TaskReport {
+                price: Uftns(u64::MAX),
+                ..one
+            },
+        ];
+        for stranger in strangers {
+            assert_eq!(sum_reports(&[one, stranger]), None);
+            assert_eq!(sum_reports(&[stranger, one]), None);
+        }
+        assert_eq!(sum_reports(&[]), None);
+        assert_eq!(sum_reports(&vec![one; MAX_RECEIPT_RUNS as usize + 1]), None);
+    }
+}

@@ -1,0 +1,137 @@
+//! When the checkpoints of a run are copied off its host.
+
+use mesh30k_ledger::types::TimeMs;
+use mesh30k_types::failure::Failure;
+
+use super::attempt::{State, Wish};
+use super::collect::STORE_RETRY;
+use super::{AttemptId, Driver, Effects};
+use crate::run::Phase;
+
+/// After this many failed copies in a row, the user is warned. After the second number, the last
+/// checkpoint of a run that has ended is given up.
+const QUIET_FAILURES_MAX: u32 = 4;
+const FAILURES_MAX: u32 = 25;
+/// A host cannot make this node copy more often than twice in an interval, or than this.
+const COPY_GAP_MS_MAX: u64 = 30_000;
+
+/// The copies of one run's checkpoints.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct Copying {
+    /// The version that the host has last reported.
+    pub(super) offered: u32,
+    copied: u32,
+    step: Step,
+    failures: u32,
+}
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+enum Step {
+    #[default]
+    Ready,
+    PausedUntil(TimeMs),
+    InProgress {
+        version: u32,
+    },
+    /// The run has ended, and its last checkpoint is not copied yet.
+    Last,
+    Done,
+}
+
+impl<E: Effects> Driver<'_, E> {
+    /// Copies a running job's checkpoint, if it has a new one and the pause is over.
+    pub(super) fn copy_new_checkpoint(&mut self, id: AttemptId) {
+        let Some(attempt) = self.attempts.get_mut(&id) else {
+            return;
+        };
+        let copying = &mut attempt.copying;
+        let is_ready = match copying.step {
+            Step::Ready => true,
+            Step::PausedUntil(at) => at <= self.effects.now(),
+            Step::InProgress { .. } | Step::Last | Step::Done => false,
+        };
+        let is_new =
+            attempt.spec.work.checkpoint_policy().is_some() && copying.offered != copying.copied;
+        if let Some(inputs) = attempt.inputs.as_ref().filter(|_| is_ready && is_new) {
+            copying.step = Step::InProgress {
+                version: copying.offered,
+            };
+            self.effects.copy_checkpoint(&attempt.spec, inputs, true);
+        }
+    }
+
+    /// Starts the last copy for a run that has ended. Returns `false` if none is needed.
+    pub(super) fn copy_last_checkpoint(&mut self, id: AttemptId) -> bool {
+        let Some(attempt) = self.attempts.get_mut(&id) else {
+            return false;
+        };
+        let (Some(inputs), Some(delivery)) = (&attempt.inputs, &attempt.delivery) else {
+            return false;
+        };
+        let copying = &mut attempt.copying;
+        if attempt.spec.work.checkpoint_policy().is_none() || copying.step == Step::Done {
+            return false;
+        }
+        if std::mem::replace(&mut copying.step, Step::Last) != Step::Last {
+            copying.failures = 0;
+        }
+
+        // After a success, only the host's last warning is of interest.
+        let is_needed = delivery.report.exit_code != 0;
+        attempt.state = State::Copying;
+        self.effects.cancel(id);
+        self.effects
+            .copy_checkpoint(&attempt.spec, inputs, is_needed);
+        true
+    }
+
+    pub(super) fn on_checkpoint_copied(
+        &mut self,
+        id: AttemptId,
+        is_stopped: Result<bool, Failure>,
+    ) {
+        let now = self.effects.now();
+        let Some(attempt) = self.attempts.get_mut(&id) else {
+            return;
+        };
+        let is_silent = matches!(attempt.phase(), Phase::Unanswered | Phase::Silent);
+        let copying = &mut attempt.copying;
+        copying.failures = match &is_stopped {
+            Ok(_) => 0,
+            Err(_) => copying.failures.saturating_add(1),
+        };
+        if let Err(obstacle) = &is_stopped
+            && copying.failures > QUIET_FAILURES_MAX
+            && !is_silent
+        {
+            let warning = format!("a checkpoint could not be copied off its host: {obstacle}");
+            let event = self.effects.record().warning(&warning);
+            if let Some(event) = event {
+                self.effects.log(event);
+            }
+        }
+
+        match (copying.step, is_stopped) {
+            (Step::InProgress { version }, Ok(_)) => {
+                let policy = attempt.spec.work.checkpoint_policy();
+                let gap_ms = policy.map_or(0, |policy| policy.interval_ms / 2);
+                copying.copied = version;
+                copying.step = Step::PausedUntil(now.plus_ms(gap_ms.min(COPY_GAP_MS_MAX)));
+            }
+            (Step::InProgress { .. }, Err(_)) => {
+                let delay_ms = STORE_RETRY.delay_ms(copying.failures);
+                copying.step = Step::PausedUntil(now.plus_ms(delay_ms));
+            }
+            // The part continues elsewhere, from this checkpoint.
+            (_, Ok(true)) if attempt.wish != Wish::Stop => {
+                let stopped = Failure::unavailable("the host has stopped the run");
+                self.on_stopped_by_host(id, stopped);
+            }
+            (_, Err(obstacle)) if copying.failures < FAILURES_MAX => self.on_obstacle(id, obstacle),
+            (_, Ok(_) | Err(_)) => {
+                copying.step = Step::Done;
+                self.collect(id);
+            }
+        }
+    }
+}
