@@ -55,8 +55,7 @@ export async function modelServer({ name, parameters, context, skill = 0, isEmbe
   return model;
 }
 
-/** The JSON has several lines, and so has the data of a council's last event. */
-const send = (response, body) => response.writeHead(200, { 'content-type': 'application/json' }).end(JSON.stringify(body, null, 1));
+const send = (response, body) => response.writeHead(200, { 'content-type': 'application/json' }).end(JSON.stringify(body));
 
 /** Attaches a server to a member's node. */
 export const attach = (member, model, ...flags) => member.start('agent', 'attach', '--model', model.name, '--server', model.url, '--no-trial', ...flags);

@@ -77,14 +77,15 @@ test('unmeasured models are ranked by size, and the page says so', async () => {
 });
 
 test('scores are those of the logged answers, and overrule the sizes', async () => {
-  await checkModels(ana, 'sums', 32, '--model', 'small', '--model', 'medium', '--model', 'large');
+  // With more questions, the check would also choose the council.
+  await checkModels(ana, 'sums', 29, '--model', 'small', '--model', 'medium', '--model', 'large');
   const right = (model) => model.log.filter(({ question, answer }) => numberIn(answer) === 7 * numberIn(question)).length;
   const score = (model) => `${right(model)} of ${model.log.length}`;
   // The intervals are Wilson's, computed by hand.
   const expected = [
-    ['medium', 'sums', score(medium), '79.9 to 98.3 %'],
-    ['large', 'sums', score(large), '51.4 to 82.0 %'],
-    ['small', 'sums', score(small), '22.9 to 54.7 %'],
+    ['medium few questions', 'sums', score(medium), '88.3 to 100.0 %'],
+    ['large few questions', 'sums', score(large), '57.9 to 87.8 %'],
+    ['small few questions', 'sums', score(small), '25.5 to 59.3 %'],
   ];
   const advice = `On the set sums, it got ${score(medium)} right, and large got ${right(large)}. The difference is significant.`;
   await checkModels(ana, 'spot', 2, '--model', 'small');
@@ -97,7 +98,7 @@ test('scores are those of the logged answers, and overrule the sizes', async () 
 
 test('voters that agree spare the strongest model', async () => {
   await ask('council', 'What is 6 * 7?');
-  await shows(page, '#ask-said', /^The models agree\. Votes: 2 for 42\.$/);
+  await shows(page, '#ask-said', /^The models agree on the final answer\. Votes: 2 for 42\.$/);
   await hasRows('#ask-calls', 3, [['small voter, on ana', '42', 'agrees'], ['large voter, on ben', '42', 'chosen']]);
   assert.deepEqual(medium.log, []);
   assert.equal(await page.textContent('#ask-answer'), large.log[0].answer);
@@ -135,7 +136,7 @@ test('a hostile answer stays text, also on a phone', async () => {
 
   await page.setViewportSize({ width: 390, height: 844 });
   await ask('council', 'Explain yourself');
-  await shows(page, '#ask-said', /^The models agree/);
+  await shows(page, '#ask-said', /^Too few voters agreed/);
   await page.getByText('Full replies').press('Enter');
   assert.equal(await page.textContent('#ask-replies .block'), hostile);
   assert.equal(await page.locator('#ask :is(img, script)').count(), 0);

@@ -4,7 +4,6 @@ mod batch;
 mod show;
 
 use std::io::{self, IsTerminal as _, Read as _};
-use std::ops::ControlFlow;
 use std::path::PathBuf;
 use std::sync::mpsc::{RecvTimeoutError, sync_channel};
 use std::thread;
@@ -52,8 +51,8 @@ pub(crate) struct Ask {
     /// Choose the models by their scores on this set of `mesh30k model check`.
     #[arg(long, value_name = "NAME", conflicts_with = "model")]
     set: Option<AgentName>,
-    /// Let an architect, an implementer and a critic write drafts, and the strongest model merge
-    /// them.
+    /// Ask the best models until two agree. For a text, such as a review, merge the drafts of an
+    /// architect, an implementer and a critic.
     #[arg(long)]
     thorough: bool,
     #[command(flatten)]
@@ -92,19 +91,19 @@ impl Ask {
         let mut request = request_of(&whole_question(self.question)?);
         let pool = Pool::connect(session, &self.request)?;
         let model = pool.resolve(&model)?;
-        if is_council {
-            request.set("stream", &true);
-        }
+        request.set("stream", &true);
         let request = self.request.apply(
             request,
             &model,
-            json!({ "thorough": thorough, "progress": is_council }),
+            json!({ "thorough": thorough, "progress": true }),
         );
-        let answer = pool.client.chat_with_progress(&request, |call| {
-            note(show::progress(session, &call));
-            ControlFlow::Continue(())
-        })?;
-        Ok(show::answer(session, &model, &answer))
+
+        let mut printer = show::Printer::new(session);
+        let answer = pool
+            .client
+            .chat_with_progress(&request, |progress| printer.print(progress));
+        printer.finish()?;
+        Ok(show::answer(session, &model, &answer?))
     }
 }
 

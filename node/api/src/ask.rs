@@ -6,7 +6,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
-use crate::sources::{Source, Sources};
+use crate::sources::{Source, Sources, TextPiece};
 
 /// Request body of `POST /v1/ask`.
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
@@ -23,27 +23,27 @@ pub struct AskRequest {
 }
 
 /// The data of an event of `POST /v1/ask`. The stream is that of a chat completion with the option
-/// `mesh30k.progress`. One model's stream has its bill in the comment `: mesh30k {...}`, and ends
-/// with `[DONE]`.
+/// `mesh30k.progress`.
 #[derive(Clone, Debug, Serialize, JsonSchema)]
 #[serde(untagged)]
 pub enum AskEvent {
     /// The event `progress`: a call of the council has started or ended.
     Progress(Box<Source>),
-    /// The event `reply`: the council's whole answer.
+    /// The event `reply`: the whole answer.
     Reply {
         choices: Vec<Value>,
-        mesh30k: CouncilNotes,
+        mesh30k: ReplyNotes,
     },
-    /// A piece of one model's answer.
-    Chunk { choices: Vec<Value> },
+    /// The event `text`.
+    Text(TextPiece),
     /// The last event of a stream that has failed.
     Failure { error: Value },
 }
 
-/// The `mesh30k` object of a council's reply. It also has the fields of a `ModelBill`, with the
-/// sums of all calls.
+/// The `mesh30k` object of a reply. It also has the fields of a `ModelBill`, with the sums of all
+/// calls.
 #[derive(Clone, Debug, Serialize, JsonSchema)]
-pub struct CouncilNotes {
-    pub council: Sources,
+pub struct ReplyNotes {
+    /// Absent unless a council has answered.
+    pub council: Option<Sources>,
 }

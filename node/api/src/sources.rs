@@ -2,7 +2,8 @@
 //! reply.
 
 use mesh30k_ledger::types::{MemberName, Uftns};
-pub use mesh30k_models_core::council::{Duty, Outcome};
+pub use mesh30k_models_core::council::{Duty, Outcome, TrackRecord};
+use mesh30k_types::agent_name::AgentName;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
@@ -11,6 +12,8 @@ use crate::models::ModelBill;
 /// With the option `mesh30k.progress`, the name of an event whose data is a [`Source`] that has
 /// started or ended.
 pub const PROGRESS_EVENT: &str = "progress";
+/// With that option, the name of an event whose data is a [`TextPiece`].
+pub const TEXT_EVENT: &str = "text";
 /// With that option, the name of the last event. Its data is the whole reply.
 pub const REPLY_EVENT: &str = "reply";
 
@@ -32,9 +35,27 @@ pub struct Sources {
     pub votes: Vec<Vote>,
     /// Every call, in the order of their start.
     pub calls: Vec<Source>,
+    /// How often this outcome was right in a check of these models. Absent without such a check.
+    pub in_check: Option<CheckedOutcome>,
     /// The models that were left out or could not be found, each with the reason.
     pub warnings: Vec<String>,
     pub wall_ms: u64,
+}
+
+/// The next piece of an answer that can no longer be overruled.
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
+#[schemars(inline)]
+pub struct TextPiece {
+    pub text: String,
+}
+
+/// What a check says about an outcome. It holds for questions like those of its set.
+#[derive(Clone, Copy, Debug, Serialize, Deserialize, JsonSchema)]
+#[schemars(rename = "CouncilCheckedOutcome")]
+pub struct CheckedOutcome {
+    pub set: AgentName,
+    #[serde(flatten)]
+    pub record: TrackRecord,
 }
 
 /// An answer, and the calls that gave it.
@@ -68,7 +89,7 @@ pub struct Source {
 pub enum SourceState {
     Running,
     Answered {
-        /// The reply, up to its first 32,768 characters.
+        /// The reply without the model's thoughts, up to its first 32,768 characters.
         text: String,
         /// The short answer in the reply, such as a number. Absent if it has none.
         final_answer: Option<String>,

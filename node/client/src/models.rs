@@ -5,7 +5,7 @@ use std::ops::ControlFlow;
 use mesh30k_api::models::ModelBill;
 use mesh30k_api::problem::Problem;
 use mesh30k_api::routes::{self, Request};
-use mesh30k_api::sources::{PROGRESS_EVENT, REPLY_EVENT, Source, Sources};
+use mesh30k_api::sources::{PROGRESS_EVENT, REPLY_EVENT, Source, Sources, TEXT_EVENT, TextPiece};
 use mesh30k_tasks_core::models::{Completion, Payload, ToolCall};
 use mesh30k_types::failure::FailureCode;
 use serde::{Deserialize, Serialize};
@@ -17,6 +17,7 @@ use super::{ApiClient, BODY_BYTES_MAX, ClientError, clock};
 /// A model's complete answer.
 #[derive(Clone, Debug)]
 pub struct ChatAnswer {
+    /// Without the model's thoughts.
     pub text: String,
     pub tool_calls: Vec<ToolCall>,
     /// Whether the token limit ended the answer.
@@ -29,6 +30,15 @@ pub struct ChatAnswer {
     pub sources: Option<Sources>,
     /// The time from the request to the answer.
     pub wall_ms: u64,
+}
+
+/// An event of a request with the option `mesh30k.progress`.
+#[derive(Clone, Debug)]
+pub enum ChatProgress {
+    /// A call of a council has started or ended.
+    Call(Box<Source>),
+    /// The next piece of the answer.
+    Text(String),
 }
 
 impl ChatAnswer {
@@ -55,7 +65,7 @@ impl ChatAnswer {
         let notes = &payload.json()["mesh30k"];
         Ok(Self {
             is_cut_off: choice.finish_reason.as_deref() == Some("length"),
-            text: choice.text,
+            text: choice.answer().to_owned(),
             tool_calls: choice.tool_calls,
             chosen_model: notes["auto"]["model"].as_str().map(str::to_owned),
             bill: notes.get("host").map(|_| decode(url, notes)).transpose()?,
@@ -74,13 +84,12 @@ impl ApiClient {
         self.chat_with_progress(request, |_| ControlFlow::Continue(()))
     }
 
-    /// Like [`Self::chat`]. If the request asks a council for progress, `on_progress` gets each
-    /// call when it starts and when it ends. `Break` closes the connection, which cancels the
-    /// council.
+    /// Like [`Self::chat`]. If the request asks for progress, `on_progress` gets each event.
+    /// `Break` closes the connection, which cancels the calls.
     pub fn chat_with_progress(
         &self,
         request: &impl Serialize,
-        mut on_progress: impl FnMut(Source) -> ControlFlow<()>,
+        mut on_progress: impl FnMut(ChatProgress) -> ControlFlow<()>,
     ) -> Result<ChatAnswer, ClientError> {
         let started_ms = clock::wall_ms();
         let lost = |reason: String| ClientError::Unreachable {
@@ -103,15 +112,16 @@ impl ApiClient {
             let event =
                 event.map_err(|error| self.unexpected(routes::CHAT.path(), &error.to_string()))?;
             let payload = Payload::of_event(&event);
-            match event.name.as_deref() {
-                Some(PROGRESS_EVENT) => {
-                    let call = decode(&self.base, payload.json())?;
-                    if on_progress(call).is_break() {
-                        break;
-                    }
+            let progress = match event.name.as_deref() {
+                Some(PROGRESS_EVENT) => ChatProgress::Call(decode(&self.base, payload.json())?),
+                Some(TEXT_EVENT) => {
+                    ChatProgress::Text(decode::<TextPiece>(&self.base, payload.json())?.text)
                 }
                 Some(REPLY_EVENT) => return self.chat_answer(status, &payload, started_ms),
                 _ => return Err(refusal(502, payload.json())),
+            };
+            if on_progress(progress).is_break() {
+                break;
             }
         }
         Err(lost("the connection closed before the answer".to_owned()))

@@ -26,12 +26,13 @@ mod council;
 pub mod files;
 mod list;
 mod openai;
+mod progress;
 pub mod scores;
 mod selection;
 pub mod serving;
 pub mod upstream;
 
-pub use council::CallLoad;
+pub use council::{CallLoad, ask_for_marked_answer};
 pub use mesh30k_tasks_core::models::{Choice, Completion, ToolCall};
 pub use mesh30k_tasks_core::sse::Event;
 pub use openai::{Dropped, Gateway, OpenAiError, Reply, Request, RequestBody, Summary};

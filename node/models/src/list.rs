@@ -12,14 +12,13 @@ use mesh30k_api::model_list::{ModelAdvice, ModelEntry, ModelList, ScoreSummary};
 use mesh30k_api::models::ModelRow;
 use mesh30k_api::scores::{Score, ScoreRow};
 use mesh30k_ledger::types::{AccountId, AgentId};
+use mesh30k_models_core::score::DECISIVE_QUESTIONS_MIN;
 use mesh30k_tasks_core::models::{RequestNeeds, is_virtual};
 
 use crate::Gateway;
 use crate::files::ModelListing;
 use crate::selection::Selection;
 
-/// With fewer questions, a score's 95 % interval can be wider than 17 points to each side.
-const FEW_QUESTIONS: usize = 30;
 /// The advice quotes at most this many sets.
 const QUOTED_SETS_MAX: usize = 3;
 const HOW_TO_MEASURE: &str =
@@ -334,7 +333,7 @@ fn summary(row: &ScoreRow, is_current: bool) -> ScoreSummary {
     } else if row.regression().is_some() {
         Some("significantly worse than before")
     } else {
-        (marks.questions() < FEW_QUESTIONS).then_some("few questions")
+        (marks.questions() < DECISIVE_QUESTIONS_MIN).then_some("few questions")
     };
     ScoreSummary {
         model: row.score.model.clone(),

@@ -153,12 +153,14 @@ impl Selection {
         rows.retain(|row| row.model.fit(needs) != Fit::WrongKind);
         // A model of unknown kind is most likely a chat model.
         let needs_known_kind = needs.kind().is_some_and(|kind| kind != ModelKind::Chat);
+        let allowed = rows.clone();
         rows.sort_by_cached_key(|row| {
             let position = self.names().iter().position(|name| *name == row.name);
             let is_doubtful = needs_known_kind && row.model.kind.is_none();
-            let on_set = self
-                .scores_of(row)
-                .find(|score| matches!(self.order, Order::Set(set) if set == score.set));
+            let on_set = match self.order {
+                Order::Set(_) => self.scores_of(row, &allowed).pop(),
+                Order::Named(_) | Order::Best => None,
+            };
             let right = on_set.map(|score| score.marks.right());
             (
                 position,
@@ -178,7 +180,11 @@ impl Selection {
             .collect();
         let mut measurements = Vec::new();
         for (model, servers) in models.iter().enumerate() {
-            for score in servers.iter().take(1).flat_map(|row| self.scores_of(row)) {
+            for score in servers
+                .iter()
+                .take(1)
+                .flat_map(|row| self.scores_of(row, servers))
+            {
                 measurements.push(Measurement {
                     model,
                     set: score.set.as_str(),
@@ -225,13 +231,23 @@ impl Selection {
         )
     }
 
-    fn scores_of<'a>(&'a self, row: &'a ModelRow) -> impl Iterator<Item = &'a Score> {
-        let scores = self.scores.iter().map(|row| &row.score);
-        // On a public network, a score without an owner could be claimed by anybody who takes the
-        // model's name.
-        scores.filter(move |score| {
-            score.is_of(row) && (self.trusts_everybody() || score.model != row.model.id)
-        })
+    /// Returns the scores of the model that `row` serves: for each set that this selection uses,
+    /// that of its best server among `servers`.
+    pub(crate) fn scores_of(&self, row: &ModelRow, servers: &[&ModelRow]) -> Vec<&Score> {
+        let address = self.address(row);
+        let twins: Vec<&&ModelRow> = servers
+            .iter()
+            .filter(|server| server.name == row.name && self.address(server) == address)
+            .collect();
+
+        let mut scores: Vec<&Score> = self.scores.iter().map(|row| &row.score).collect();
+        scores.retain(|score| twins.iter().any(|server| score.is_of(server)));
+        if let Order::Set(set) = self.order {
+            scores.retain(|score| score.set == set);
+        }
+        scores.sort_by_cached_key(|score| (score.set, Reverse(score.marks.right())));
+        scores.dedup_by_key(|score| score.set);
+        scores
     }
 }
 

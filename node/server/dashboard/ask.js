@@ -14,9 +14,7 @@ import { amount, at, block, count, delay, draw, element, mass, plural, price, sa
 const COUNCIL = 'council';
 /** The table of calls shows this much of each short answer. */
 const ANSWER_CHARS_MAX = 40;
-/** The start of the comment that has one model's bill. */
-const BILL_COMMENT = 'mesh30k ';
-const DUTIES = { vote: 'voter', sample: 'sample', escalation: 'strongest', merge: 'merger' };
+const DUTIES = { single: 'alone', vote: 'voter', sample: 'sample', escalation: 'strongest', merge: 'merger' };
 
 const form = at('ask-form');
 /** @type {AbortController | null} Stops the running question. */
@@ -52,7 +50,7 @@ export function offerModels(models, hasPrices) {
  */
 function councilOptions(models) {
   if (!models.length) return [];
-  if (isMembershipClosed()) return [{ value: COUNCIL, text: 'The council (up to three models)' }];
+  if (isMembershipClosed()) return [{ value: COUNCIL, text: 'The council' }];
   const options = [];
   for (const owner of new Set(models.map((model) => model.owner))) {
     const owned = models.filter((model) => model.owner === owner);
@@ -112,10 +110,11 @@ const tokenCount = (bill) => bill.usage.prompt_tokens + bill.usage.completion_to
 /** @param {Api['CouncilSources']} sources */
 function outcomeOf({ outcome, model, calls }) {
   switch (outcome) {
-    case 'agreed': return calls.some((call) => call.duty === 'sample') ? `The samples of ${model} agree.` : 'The models agree.';
+    case 'single': return `${model} has answered alone.`;
+    case 'agreed': return calls.some((call) => call.duty === 'sample') ? `The samples of ${model} agree.` : 'The models agree on the final answer.';
     case 'escalated': return `Too few voters agreed, so this is the answer of ${model}.`;
     case 'merged': return `${model} merged the drafts.`;
-    case 'unconfirmed': return `This answer of ${model} is unconfirmed: too few agree, and no stronger model answered.`;
+    case 'unconfirmed': return `This answer of ${model} is unconfirmed: too few models agree.`;
     default: return 'There is no winner.';
   }
 }
@@ -125,6 +124,8 @@ function verdictOf(sources) {
   const sentences = [outcomeOf(sources)];
   const votes = sources.votes.map((vote) => `${vote.calls.length} for ${shortened(vote.answer)}`);
   if (votes.length) sentences.push(`Votes: ${votes.join('; ')}.`);
+  const check = sources.in_check;
+  if (check) sentences.push(`In the check of ${check.set}, ${check.right} of ${check.questions} such answers were right.`);
   return [...sentences, ...sources.warnings.map((warning) => `Warning: ${warning}.`)].join(' ');
 }
 
@@ -158,8 +159,6 @@ function showReplies(calls) {
   at('ask-replies').hidden = !replies.length;
 }
 
-/** Returns the text in a reply or in a piece of one. The model server has written it, so it can have any type. */
-const textOf = (message) => (typeof message?.content === 'string' ? message.content : '');
 const cutOffWarning = (choice) => (choice?.finish_reason === 'length' ? ' Warning: the answer was cut off by the model’s context size or by a token limit.' : '');
 
 /** Parses an event, and throws if it reports the failure of the stream. */
@@ -170,26 +169,29 @@ function parse(data) {
 }
 
 /** @param {Posted<'/v1/ask'>} question */
-async function askCouncil(question, signal) {
+async function ask(question, signal) {
+  const started = performance.now();
+  let text = '';
   /** @type {Call[]} */
   const calls = [];
   /** @type {any} */
   let reply;
   function onProgress(/** @type {Call} */ call) {
-    const started = calls.findIndex((it) => it.state === 'running' && it.model === call.model && JSON.stringify(it.duty) === JSON.stringify(call.duty));
-    if (call.state === 'running' || started < 0) calls.push(call);
-    else calls[started] = call;
+    const number = calls.findIndex((it) => it.state === 'running' && it.model === call.model && JSON.stringify(it.duty) === JSON.stringify(call.duty));
+    if (call.state === 'running' || number < 0) calls.push(call);
+    else calls[number] = call;
     if (call.state === 'running' && call.duty === 'escalation') tell(`No agreement yet; asking ${call.model}…`);
     if (call.state === 'running' && call.duty === 'merge') tell(`Asking ${call.model} to merge the drafts…`);
-    showCalls(calls.map((it, number) => ({ number, call: it, stance: '–' })), ['']);
+    showCalls(calls.map((it, index) => ({ number: index, call: it, stance: '–' })), ['']);
     at('ask-calls').hidden = false;
   }
 
-  tell('Asking the council…');
+  tell(`Asking ${question.model === COUNCIL ? 'the council' : question.model}…`);
   try {
     await postForEvents('/v1/ask', question, signal, (name, data) => {
       const event = parse(data);
       if (name === 'progress') onProgress(event);
+      if (name === 'text') showText(text += event.text);
       if (name === 'reply') reply = event;
     });
   } finally {
@@ -199,42 +201,23 @@ async function askCouncil(question, signal) {
   }
   if (!reply) throw new Error('the connection closed before the answer');
 
-  /** @type {Api['CouncilSources']} */
+  const choice = reply.choices[0];
+  showText(choice?.message.content ?? '');
+  /** @type {Api['CouncilSources'] | undefined} */
   const sources = reply.mesh30k.council;
-  const choice = reply.choices?.[0];
-  const isConfirmed = ['agreed', 'escalated', 'merged'].includes(sources.outcome);
+  if (!sources) {
+    const warning = cutOffWarning(choice) + (text.trim() ? '' : ' The model returned no text.');
+    tell(`From ${question.model} on ${nodeName(reply.mesh30k.host)}.${warning}`, warning ? 'warn' : 'none');
+    showBill(reply.mesh30k, performance.now() - started);
+    return;
+  }
+
+  const isConfirmed = ['single', 'agreed', 'escalated', 'merged'].includes(sources.outcome);
   tell(verdictOf(sources) + cutOffWarning(choice), isConfirmed ? 'none' : 'warn');
-  showText(textOf(choice?.message));
   showCalls(sources.calls.map((call, number) => ({ number, call, stance: stanceOf(sources, number) })), [''], 'decided');
   showReplies(sources.calls);
   const strongest = sources.calls.find((call) => call.duty === 'escalation' || call.duty === 'merge');
   showBill(reply.mesh30k, sources.wall_ms, [['Stronger model', strongest ? 'asked' : 'not asked', strongest?.model ?? '']]);
-}
-
-/** @param {Posted<'/v1/ask'>} question */
-async function askModel(question, signal) {
-  const started = performance.now();
-  let text = '';
-  let warning = '';
-  /** @type {Api['ModelBill'] | undefined} */
-  let bill;
-  function onEvent(_name, data) {
-    if (data === '[DONE]') return;
-    const choice = parse(data)?.choices?.[0];
-    text += textOf(choice?.delta);
-    warning ||= cutOffWarning(choice);
-    showText(text);
-  }
-  function onComment(comment) {
-    if (comment.startsWith(BILL_COMMENT)) bill = JSON.parse(comment.slice(BILL_COMMENT.length));
-  }
-
-  tell(`Asking ${question.model}…`);
-  await postForEvents('/v1/ask', question, signal, onEvent, onComment);
-  if (!bill) throw new Error('the connection closed before the end of the answer');
-  if (!text.trim()) warning += ' The model returned no text.';
-  tell(`From ${question.model} on ${nodeName(bill.host)}.${warning}`, warning ? 'warn' : 'none');
-  showBill(bill, performance.now() - started);
 }
 
 form.addEventListener('submit', async (event) => {
@@ -252,7 +235,6 @@ form.addEventListener('submit', async (event) => {
   at('ask-stop').hidden = false;
   // A disabled button would lose the keyboard's focus.
   at('ask-go').ariaDisabled = 'true';
-  const ask = question.model.split('@')[0] === COUNCIL ? askCouncil : askModel;
   try {
     await ask(question, running.signal);
   } catch (error) {

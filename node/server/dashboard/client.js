@@ -74,9 +74,8 @@ export const post = (path, body, id = '') => json(withId(path, id), posted(body)
 /**
  * Reads server-sent events until the stream ends.
  * @param {(name: string, data: string) => void} onEvent
- * @param {(text: string) => void} [onComment]
  */
-export async function readEvents(body, onEvent, onComment) {
+export async function readEvents(body, onEvent) {
   const reader = body.pipeThrough(new TextDecoderStream()).getReader();
   let rest = '';
   let name = '';
@@ -88,7 +87,6 @@ export async function readEvents(body, onEvent, onComment) {
       const value = line.slice(line.indexOf(':') + 1).replace(/^ /, '');
       if (line.startsWith('event:')) name = value;
       else if (line.startsWith('data:')) data.push(value);
-      else if (line.startsWith(':')) onComment?.(value);
       else if (!line) {
         if (data.length) onEvent(name, data.join('\n'));
         name = '';
@@ -105,11 +103,10 @@ export async function readEvents(body, onEvent, onComment) {
  * @param {Posted<P>} body
  * @param {AbortSignal} signal
  * @param {(name: string, data: string) => void} onEvent
- * @param {(text: string) => void} [onComment]
  */
-export async function postForEvents(path, body, signal, onEvent, onComment) {
+export async function postForEvents(path, body, signal, onEvent) {
   const answer = await request(path, { ...posted(body), signal });
-  await readEvents(answer.body, onEvent, onComment);
+  await readEvents(answer.body, onEvent);
 }
 
 /**

@@ -43,7 +43,6 @@ async fn ask(
             &json!([{ "role": "user", "content": question.question }]),
         )
         .with("stream", &true)
-        .with("stream_options", &json!({ "include_usage": true }))
         .with(
             "mesh30k",
             &json!({ "progress": true, "max_cost_uftns": question.max_cost_uftns }),

@@ -1,14 +1,16 @@
 //! Prints an answer with its sources.
 
-use anyhow::anyhow;
+use std::ops::ControlFlow;
+
+use anyhow::{Result, anyhow};
 use mesh30k_api::models::ModelBill;
-use mesh30k_api::sources::{Duty, Outcome, Source, SourceState, Sources};
-use mesh30k_client::models::ChatAnswer;
-use mesh30k_terminal::{count, millis, table};
+use mesh30k_api::sources::{CheckedOutcome, Duty, Outcome, Source, SourceState, Sources};
+use mesh30k_client::models::{ChatAnswer, ChatProgress};
+use mesh30k_terminal::{count, millis, percent, table};
 use serde_json::{Value, json};
 
-use crate::output::or_dash;
-use crate::render::Output;
+use crate::output::{self, note, or_dash};
+use crate::render::{Output, emit};
 use crate::session::Session;
 use crate::units::{carbon, price};
 
@@ -18,10 +20,7 @@ const ANSWER_CHARS_MAX: usize = 40;
 /// Returns an answer as JSON. `answer` is null after a tie, so that no script takes the tie's text
 /// for one.
 pub(super) fn to_json(session: &Session, model: &str, answer: &ChatAnswer) -> Value {
-    let model = match &answer.sources {
-        Some(sources) => sources.model.as_deref(),
-        None => Some(answer.chosen_model.as_deref().unwrap_or(model)),
-    };
+    let model = author(model, answer);
     json!({
         "answer": model.map(|_| &answer.text),
         "tool_calls": answer.tool_calls,
@@ -33,6 +32,14 @@ pub(super) fn to_json(session: &Session, model: &str, answer: &ChatAnswer) -> Va
     })
 }
 
+/// Returns the model that has written an answer to a request for `model`. A tie has none.
+fn author<'a>(model: &'a str, answer: &'a ChatAnswer) -> Option<&'a str> {
+    match &answer.sources {
+        Some(sources) => sources.model.as_deref(),
+        None => Some(answer.chosen_model.as_deref().unwrap_or(model)),
+    }
+}
+
 pub(super) fn is_tie(answer: &ChatAnswer) -> bool {
     answer
         .sources
@@ -40,13 +47,58 @@ pub(super) fn is_tie(answer: &ChatAnswer) -> bool {
         .is_some_and(|sources| sources.outcome == Outcome::Tied)
 }
 
+/// Prints a council's calls and the answer while they happen.
+pub(super) struct Printer<'a> {
+    session: &'a Session,
+    /// The last character on stdout.
+    last: Option<char>,
+}
+
+impl<'a> Printer<'a> {
+    pub(super) const fn new(session: &'a Session) -> Self {
+        Self {
+            session,
+            last: None,
+        }
+    }
+
+    /// Breaks if stdout cannot be written.
+    pub(super) fn print(&mut self, event: ChatProgress) -> ControlFlow<()> {
+        match event {
+            ChatProgress::Call(call) => note(progress(self.session, &call)),
+            ChatProgress::Text(text) if self.last.is_none() => {
+                self.write(text.trim_start_matches('\n'))
+            }
+            ChatProgress::Text(text) => self.write(&text),
+        }
+        match output::complete() {
+            Ok(()) => ControlFlow::Continue(()),
+            Err(_) => ControlFlow::Break(()),
+        }
+    }
+
+    /// Ends the answer's last line.
+    pub(super) fn finish(mut self) -> Result<()> {
+        if self.last.is_some_and(|last| last != '\n') {
+            self.write("\n");
+        }
+        output::complete()
+    }
+
+    fn write(&mut self, text: &str) {
+        self.last = text.chars().next_back().or(self.last);
+        let mut out = Output::empty();
+        out.fragment(text);
+        // Only an output with a failure or a lazy part can fail.
+        let _ = emit(out);
+    }
+}
+
+/// Returns what follows the text of an answer, which the [`Printer`] has printed.
 pub(super) fn answer(session: &Session, model: &str, answer: &ChatAnswer) -> Output {
     let mut out = Output::new(&to_json(session, model, answer));
-    out.fragment(&format!(
-        "{}\n",
-        answer.text.trim_end().trim_start_matches('\n')
-    ));
-    if let Some(sources) = &answer.sources {
+    let council = answer.sources.as_ref().filter(|it| it.calls.len() > 1);
+    if let Some(sources) = council {
         out.hint("");
         let rows = sources
             .calls
@@ -63,18 +115,15 @@ pub(super) fn answer(session: &Session, model: &str, answer: &ChatAnswer) -> Out
             out.hint(line);
         }
         out.hint(verdict(sources));
-        for warning in &sources.warnings {
-            out.note(format_args!("Warning: {warning}."));
-        }
     }
-    match (&answer.sources, answer.bill) {
+    match (council, answer.bill) {
         (Some(sources), Some(bill)) => out.hint(format_args!(
             "In all: {}, {}.",
             millis(sources.wall_ms * 1_000),
             totals(bill)
         )),
         (None, Some(bill)) => {
-            let model = answer.chosen_model.as_deref().unwrap_or(model);
+            let model = author(model, answer).unwrap_or(model);
             out.hint(format_args!(
                 "From {model} on {}: {}.",
                 session.node_label(bill.host),
@@ -83,22 +132,38 @@ pub(super) fn answer(session: &Session, model: &str, answer: &ChatAnswer) -> Out
         }
         (_, None) => {}
     }
+    if let Some(sources) = &answer.sources {
+        if let Some(CheckedOutcome { set, record }) = sources.in_check {
+            out.hint(format_args!(
+                "In the check of {set}, {} of {} such answers were right ({}).",
+                record.right,
+                record.questions,
+                percent(record.right as u64, record.questions as u64)
+            ));
+        }
+        for warning in &sources.warnings {
+            out.note(format_args!("Warning: {warning}."));
+        }
+    }
+    if answer.text.trim().is_empty() && answer.tool_calls.is_empty() {
+        out.fail(anyhow!("the model gave no answer"));
+    }
     if answer.is_cut_off {
         out.note("Warning: the answer was cut off by --max-tokens or by the model's context size.");
     }
     if is_tie(answer) {
         out.fail(anyhow!(
-            "the models are tied; ask again, or name a stronger model last in --model council:A,B,C"
+            "the models are tied; run `mesh30k model check` to find the strongest, or name it last in --model council:A,B,C"
         ));
     }
     out
 }
 
 /// Describes a call that has started or ended.
-pub(super) fn progress(session: &Session, call: &Source) -> String {
+fn progress(session: &Session, call: &Source) -> String {
     let model = &call.model;
     match (&call.state, call.duty) {
-        (SourceState::Running, Duty::Vote) => format!("Asking {model}"),
+        (SourceState::Running, Duty::Single | Duty::Vote) => format!("Asking {model}"),
         (SourceState::Running, Duty::Sample) => format!("Asking {model} for a sample"),
         (SourceState::Running, Duty::Draft(role)) => format!("Asking {model} as the {role}"),
         (SourceState::Running, Duty::Escalation) => format!("No agreement yet; asking {model}"),
@@ -139,6 +204,7 @@ pub(super) fn totals(bill: ModelBill) -> String {
 }
 
 fn shortened(answer: &str) -> String {
+    let answer = answer.replace('\n', " ");
     format!(
         "{answer:.ANSWER_CHARS_MAX$}{}",
         if answer.chars().count() > ANSWER_CHARS_MAX {
@@ -171,6 +237,7 @@ fn result(state: &SourceState) -> String {
 
 fn row(session: &Session, call: &Source) -> Vec<String> {
     let duty = match call.duty {
+        Duty::Single => "alone".to_owned(),
         Duty::Vote => "voter".to_owned(),
         Duty::Sample => "sample".to_owned(),
         Duty::Draft(role) => role.to_string(),
@@ -192,17 +259,15 @@ fn row(session: &Session, call: &Source) -> Vec<String> {
 fn verdict(sources: &Sources) -> String {
     let model = sources.model.as_deref().unwrap_or_default();
     let outcome = match sources.outcome {
+        Outcome::Single => format!("{model} has answered alone."),
         Outcome::Agreed if sources.calls.iter().any(|call| call.duty == Duty::Sample) => {
             format!("The samples of {model} agree.")
         }
-        Outcome::Agreed => "The models agree.".to_owned(),
+        Outcome::Agreed => "The models agree on the final answer.".to_owned(),
         Outcome::Escalated => format!("Too few voters agreed, so this is the answer of {model}."),
         Outcome::Merged => format!("{model} merged the drafts."),
         Outcome::Unconfirmed => {
-            format!(
-                "This answer of {model} is unconfirmed: too few agree, and no stronger model \
-                 answered."
-            )
+            format!("This answer of {model} is unconfirmed: too few models agree.")
         }
         Outcome::Tied | Outcome::Failed => "There is no winner.".to_owned(),
     };

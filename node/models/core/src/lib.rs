@@ -5,7 +5,8 @@
 //! does not.
 //!
 //! - [`answer`] finds the final answer in a reply, and decides whether two replies agree.
-//! - [`council`] decides which models to call, and which reply wins.
+//! - [`council`] decides which models to call, and which reply wins. A check's results choose its
+//!   models.
 //! - [`score`] has the statistics of `mesh30k model check`, and ranks models by its results.
 //!
 //! # Example
@@ -14,7 +15,7 @@
 //! use mesh30k_models_core::answer::{Question, tally};
 //!
 //! let question = Question::new("What is the capital of France?");
-//! let replies = ["Lyon", "Paris", "The capital of France is Paris."];
+//! let replies = ["Lyon", "Paris", "It lies on the Seine.\nAnswer: **Paris**"];
 //! let groups = tally(replies.iter().enumerate().filter_map(|(at, reply)| Some((at, question.final_answer(reply)?))));
 //! assert_eq!(groups[0].answer.to_string(), "Paris");
 //! assert_eq!(groups[0].voters, [1, 2]);

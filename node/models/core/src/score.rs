@@ -9,6 +9,9 @@ use serde::{Deserialize, Serialize};
 const Z: f64 = 1.96;
 /// A difference is significant if chance gives one as large with at most this probability.
 pub const SIGNIFICANCE: f64 = 0.05;
+/// With fewer questions, a weak model too often equals a strong one by chance. Such a check does
+/// not choose a council.
+pub const DECISIVE_QUESTIONS_MIN: usize = 30;
 
 /// Which questions of a set were answered correctly, in the set's order. Its JSON is a string of
 /// `0` and `1`.
@@ -31,6 +34,11 @@ impl Marks {
     /// Returns the number of questions.
     pub const fn questions(&self) -> usize {
         self.0.len()
+    }
+
+    /// Returns whether the answer to the question with this index was right.
+    pub fn is_right(&self, question: usize) -> bool {
+        self.0.get(question) == Some(&true)
     }
 
     /// Returns the number of right answers.

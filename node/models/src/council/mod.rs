@@ -5,8 +5,8 @@
 //! models, `prompt` writes the request of each call, and `report` describes the result.
 //!
 //! Each call is an ordinary one, so it is routed, checked, billed and logged like any other. The
-//! client gets the winner's reply unchanged, apart from its bill. Dropping the future cancels all
-//! calls.
+//! client gets the winner's reply unchanged, apart from its bill. A reply that nothing can overrule
+//! is streamed while it is written. Dropping the future or the stream cancels all calls.
 
 mod prompt;
 mod report;
@@ -14,34 +14,31 @@ mod seats;
 
 use std::time::Duration;
 
-use futures::channel::mpsc;
-use futures::future::{self, BoxFuture};
+use futures::future::BoxFuture;
 use futures::stream::FuturesUnordered;
-use futures::{FutureExt as _, StreamExt as _, stream};
+use futures::{FutureExt as _, StreamExt as _};
 use mesh30k_api::models::ModelBill;
-use mesh30k_api::sources::{PROGRESS_EVENT, REPLY_EVENT, Source, SourceState, Sources};
-use mesh30k_models_core::council::{Action, Council, Duty, Ending, Outcome, SAMPLES, Verdict};
+use mesh30k_api::sources::{Source, SourceState, Sources};
+use mesh30k_models_core::council::{Action, Council, DRAFTS, Duty, Ending, Outcome, Verdict};
 use mesh30k_tasks_core::models::{COUNCIL, virtual_model};
 use tokio::sync::watch;
 use tokio::time::{Instant, timeout_at};
 
 use self::prompt::Prompt;
+pub use self::prompt::ask_for_marked_answer;
 use self::seats::Seats;
 use crate::calls::Fallback;
-use crate::{Event, Gateway, OpenAiError, Reply, Request};
-
-/// More than the starts and the ends of the calls of the largest council.
-const PROGRESS_EVENTS_MAX: usize = 32;
+use crate::progress::Progress;
+use crate::{Gateway, OpenAiError, Reply, Request, Summary};
 
 /// One request, from its first call to its reply.
-struct Meeting {
+pub(crate) struct Meeting {
     gateway: Gateway,
     prompt: Prompt,
     seats: Seats,
     council: Council,
     started: Instant,
     calls: Vec<Call>,
-    progress: Option<mpsc::Sender<Result<Event, OpenAiError>>>,
 }
 
 struct Call {
@@ -53,26 +50,35 @@ struct Call {
     result: Option<Result<Reply, OpenAiError>>,
 }
 
-/// A call that ends with its number and its complete reply.
-type Running = BoxFuture<'static, (usize, Result<Reply, OpenAiError>)>;
+/// A call that ends with its number and its reply.
+type Running = BoxFuture<'static, (usize, Result<Arrived, OpenAiError>)>;
+
+enum Arrived {
+    Whole(Reply),
+    /// The start of a stream that will be the council's answer.
+    Begun(Reply),
+}
 
 /// The most work that one request can cause.
 #[derive(Clone, Copy, Debug)]
 pub struct CallLoad {
-    /// Number of replies that a merge reads. It is 0 for one model.
+    /// Number of calls that a model answers.
+    calls: u64,
+    /// Number of replies that a merge reads.
     drafts: u64,
 }
 
 impl CallLoad {
     /// The load of a request to one model.
-    pub const SINGLE: Self = Self { drafts: 0 };
+    pub const SINGLE: Self = Self {
+        calls: 1,
+        drafts: 0,
+    };
 
     /// Returns the most tokens of all calls together, given those of the prompt and of one answer.
     pub fn tokens_max(self, prompt_tokens: u64, answer_tokens: u64) -> u64 {
-        // After the drafts comes a merge, and if that fails, an escalation.
-        let calls = if self.drafts == 0 { 1 } else { self.drafts + 2 };
         let merged_tokens = self.drafts.saturating_mul(answer_tokens);
-        calls
+        self.calls
             .saturating_mul(prompt_tokens.saturating_add(answer_tokens))
             .saturating_add(merged_tokens)
     }
@@ -89,70 +95,45 @@ impl Gateway {
             .selection(model)
             .map_or(0, |selection| selection.names().len());
         CallLoad {
-            drafts: named.max(SAMPLES) as u64,
+            calls: named.max(seats::SEATS_MAX).max(DRAFTS + 1) as u64,
+            drafts: DRAFTS as u64,
         }
     }
 
-    /// Answers a request to `council`. It returns when the reply is complete, unless the request
-    /// asks for progress.
-    pub(crate) async fn convene(&self, mut request: Request) -> Result<Reply, OpenAiError> {
-        let wants_progress = request.is_stream() && request.option("progress")? == Some(true);
-        if wants_progress {
-            request.body.remove("stream");
-            request.body.remove("stream_options");
-        }
+    /// Chooses the models for a request to `council`.
+    pub(crate) async fn convene(&self, request: Request) -> Result<Meeting, OpenAiError> {
         let prompt = Prompt::new(request)?;
         let selection = self.selection(&prompt.request().model()?)?;
-        let seats = Seats::choose(
-            &selection,
-            &self.candidates(&selection, prompt.request()).await?,
-            prompt.needs(),
-        )?;
-        let meeting = Meeting {
+        let rows = self.candidates(&selection, prompt.request()).await?;
+        let seats = Seats::choose(&selection, &rows, prompt.needs(), prompt.mode())?;
+        tracing::debug!(models = ?seats.models, panel = ?seats.panel, mode = ?seats.mode, "a council is seated");
+        Ok(Meeting {
             gateway: self.clone(),
-            council: Council::new(seats.panel.clone(), prompt.mode()),
+            council: Council::new(seats.panel.clone(), seats.mode),
             prompt,
             seats,
             started: Instant::now(),
             calls: Vec::new(),
-            progress: None,
-        };
-        if wants_progress {
-            Ok(meeting.into_progress())
-        } else {
-            Box::pin(meeting.run()).await
-        }
+        })
     }
 }
 
 impl Meeting {
-    /// Returns a stream of the calls' starts and ends, whose last event has the whole reply.
-    fn into_progress(mut self) -> Reply {
-        let (mut sender, events) = mpsc::channel(PROGRESS_EVENTS_MAX);
-        self.progress = Some(sender.clone());
-        let meeting = async move {
-            let last = Box::pin(self.run()).await.map(|reply| {
-                let body = reply.into_body().unwrap_or_default();
-                Event {
-                    name: Some(REPLY_EVENT.to_owned()),
-                    data: String::from_utf8_lossy(&body).into_owned(),
-                }
-            });
-            // Each sender has a place of its own, so this fails only if the client has gone.
-            let _ = sender.try_send(last);
-        };
-        // Reading the stream drives the meeting, so dropping it cancels the calls.
-        let driver = stream::once(meeting).filter_map(|()| future::ready(None));
-        Reply::of_events(stream::select(events, driver).boxed())
-    }
-
-    async fn run(mut self) -> Result<Reply, OpenAiError> {
+    /// Makes the calls. Returns when the reply is complete, or when a stream has begun that nothing
+    /// can overrule.
+    pub(crate) async fn run(
+        mut self,
+        mut progress: Option<Progress>,
+    ) -> Result<Reply, OpenAiError> {
         let mut running = FuturesUnordered::new();
         let verdict = loop {
-            let ended = match self.council.poll(elapsed_ms(self.started)) {
+            let arrived = match self.council.poll(elapsed_ms(self.started)) {
                 Action::Finish(verdict) => break verdict,
                 Action::Call { model, duty } => {
                     running.push(self.start(model, duty));
+                    if let Some((progress, call)) = progress.as_mut().zip(self.calls.last()) {
+                        progress.report(&call.source);
+                    }
                     None
                 }
                 Action::Wait { until_ms: None } => running.next().await,
@@ -163,24 +144,61 @@ impl Meeting {
                         .flatten()
                 }
             };
-            if let Some((number, result)) = ended {
-                self.end(number, result);
+            let Some((number, arrived)) = arrived else {
+                continue;
+            };
+
+            match arrived {
+                Ok(Arrived::Begun(mut reply)) => {
+                    drop(running);
+                    reply.on_end(move |summary| self.end_stream(number, summary));
+                    return Ok(reply);
+                }
+                Ok(Arrived::Whole(reply)) => self.end(number, Ok(reply)),
+                Err(error) => self.end(number, Err(error)),
+            }
+            if let Some(progress) = &mut progress {
+                progress.report(&self.calls[number].source);
             }
         };
-        tracing::debug!(?verdict, calls = self.calls.len(), "a council has decided");
 
-        // A cancelled call costs the tokens that its host has generated, so its bill is known only
-        // after it has closed.
         drop(running);
+        self.close_calls().await;
+        self.into_reply(verdict)
+    }
+
+    /// Adds the sources to the summary of a reply that was streamed.
+    async fn end_stream(
+        mut self,
+        number: usize,
+        mut summary: Summary,
+    ) -> Result<Summary, OpenAiError> {
+        let (ending, state) = self.prompt.read(&summary.completion)?;
+        self.record(number, ending, state);
+        let Action::Finish(verdict) = self.council.poll(elapsed_ms(self.started)) else {
+            return Err(OpenAiError::failed(
+                "the council has not accepted its final call",
+            ));
+        };
+
+        self.close_calls().await;
+        let sources = self.sources(verdict);
+        summary.bill = report::total_bill(&sources);
+        summary.note(COUNCIL, sources);
+        Ok(summary)
+    }
+
+    /// Waits for the bills of the cancelled calls, which cost the tokens that their hosts have
+    /// generated.
+    async fn close_calls(&mut self) {
         for call in &mut self.calls {
-            if call.result.is_none() {
+            if call.source.state == SourceState::Running {
                 call.source.state = SourceState::Cancelled;
                 call.source.wall_ms = elapsed_ms(call.started);
             }
             while call.bill.changed().await.is_ok() {}
             call.read_bill(&self.gateway);
         }
-        self.into_reply(verdict)
     }
 
     fn start(&mut self, model: usize, duty: Duty) -> Running {
@@ -198,11 +216,11 @@ impl Meeting {
                 .prompt
                 .for_call(&model, duty, number, &Vec::from_iter(drafts))
         };
-        // Others can stand in for a voter, so its call does not wait for a host to return.
-        let fallback = if matches!(duty, Duty::Escalation | Duty::Merge) {
-            Fallback::Exhausted
-        } else {
+        // A call that another can replace does not wait for its host to return.
+        let fallback = if self.council.has_stand_in(number) {
             Fallback::Remaining
+        } else {
+            Fallback::Exhausted
         };
         let source = Source {
             model,
@@ -218,7 +236,8 @@ impl Meeting {
             bill,
             result: None,
         });
-        self.report_progress(number);
+
+        let is_final = self.council.is_final(number);
         let gateway = self.gateway.clone();
         let call = async move {
             let checks = gateway.checks_of(&request).await?;
@@ -227,70 +246,77 @@ impl Meeting {
             if let Some(checks) = checks {
                 reply = gateway.check(checks, reply).await?;
             }
+            if is_final && reply.has_begun().await? {
+                return Ok(Arrived::Begun(reply));
+            }
             reply.finish().await?;
-            Ok(reply)
+            Ok(Arrived::Whole(reply))
         };
         call.map(move |result| (number, result)).boxed()
     }
 
     fn end(&mut self, number: usize, result: Result<Reply, OpenAiError>) {
-        let call = &mut self.calls[number];
-        let result =
+        let read =
             result.and_then(|reply| Ok((self.prompt.read(&reply.summary.completion)?, reply)));
-        let ending = match result {
+        let result = match read {
             Ok(((ending, state), reply)) => {
-                call.source.state = state;
-                call.result = Some(Ok(reply));
-                ending
+                self.record(number, ending, state);
+                Ok(reply)
             }
             Err(error) => {
-                call.source.state = SourceState::Failed {
-                    reason: report::one_line(&error),
-                };
-                call.result = Some(Err(error));
-                Ending::Failed
+                let reason = report::one_line(&error);
+                self.record(number, Ending::Failed, SourceState::Failed { reason });
+                Err(error)
             }
         };
+        self.calls[number].result = Some(result);
+    }
+
+    fn record(&mut self, number: usize, ending: Ending, state: SourceState) {
+        let call = &mut self.calls[number];
+        call.source.state = state;
         call.source.wall_ms = elapsed_ms(call.started);
         call.read_bill(&self.gateway);
         self.council
             .on_ended(number, ending, elapsed_ms(self.started));
-        self.report_progress(number);
     }
 
-    fn report_progress(&mut self, number: usize) {
-        if let Some(sender) = &mut self.progress
-            && let Ok(data) = serde_json::to_string(&self.calls[number].source)
-        {
-            // It fails only if the client has gone.
-            let _ = sender.try_send(Ok(Event {
-                name: Some(PROGRESS_EVENT.to_owned()),
-                data,
-            }));
-        }
-    }
+    fn sources(&self, Verdict { outcome, winner }: Verdict) -> Sources {
+        tracing::debug!(
+            ?outcome,
+            winner,
+            calls = self.calls.len(),
+            "a council has decided"
+        );
+        let calls: Vec<Source> = self.calls.iter().map(|call| call.source.clone()).collect();
 
-    fn into_reply(self, Verdict { outcome, winner }: Verdict) -> Result<Reply, OpenAiError> {
-        let (calls, mut results): (Vec<_>, Vec<_>) = self
-            .calls
-            .into_iter()
-            .map(|call| (call.source, call.result))
-            .unzip();
-        let sources = Sources {
+        // No call fails in a check, so it says nothing about a council that has lost one.
+        let has_failure = calls
+            .iter()
+            .any(|call| matches!(call.state, SourceState::Failed { .. }));
+        Sources {
             outcome,
             model: winner.map(|winner| calls[winner].model.clone()),
             winner,
             votes: report::votes(self.council.votes()),
             calls,
-            warnings: self.seats.warnings,
+            in_check: self.seats.in_check(outcome).filter(|_| !has_failure),
+            warnings: self.seats.warnings.clone(),
             wall_ms: elapsed_ms(self.started),
-        };
+        }
+    }
+
+    fn into_reply(self, verdict: Verdict) -> Result<Reply, OpenAiError> {
+        let Verdict { outcome, winner } = verdict;
+        let sources = self.sources(verdict);
+        let mut results: Vec<_> = self.calls.into_iter().map(|call| call.result).collect();
         let bill = report::total_bill(&sources);
         let errors: Vec<OpenAiError> = results
             .iter()
             .flatten()
             .filter_map(|it| it.as_ref().err().cloned())
             .collect();
+
         // A weak answer must not hide that the user's own limit has kept the other models from
         // answering.
         let is_weak = matches!(outcome, Outcome::Unconfirmed | Outcome::Tied);

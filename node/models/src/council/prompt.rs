@@ -3,7 +3,7 @@
 use axum::http::StatusCode;
 use mesh30k_api::sources::{EMPTY_ANSWER, SourceState};
 use mesh30k_ledger::types::Hash;
-use mesh30k_models_core::answer::{FinalAnswer, Question};
+use mesh30k_models_core::answer::{FinalAnswer, MARK_INSTRUCTION, Question, names_a_marker};
 use mesh30k_models_core::council::{Duty, Ending, Mode, merge_instruction};
 use mesh30k_tasks_core::json::parse_untrusted;
 use mesh30k_tasks_core::models::{
@@ -11,7 +11,7 @@ use mesh30k_tasks_core::models::{
 };
 use serde_json::{Value, json};
 
-use crate::{OpenAiError, Request};
+use crate::{OpenAiError, Request, RequestBody};
 
 /// Each call has a copy of the request, but the caller's memory limit counts only one.
 const REQUEST_BYTES_MAX: usize = 8 << 20;
@@ -27,6 +27,16 @@ const TOOL_FIELDS: [&str; 5] = [
     "parallel_tool_calls",
     "functions",
     "function_call",
+];
+/// The fields that prescribe the format of a reply, in the APIs of OpenAI, llama.cpp and vLLM.
+const FORMAT_FIELDS: [&str; 7] = [
+    "response_format",
+    "text",
+    "grammar",
+    "json_schema",
+    "structured_outputs",
+    "tools",
+    "functions",
 ];
 
 pub(super) struct Prompt {
@@ -76,8 +86,7 @@ impl Prompt {
             estimate_prompt_tokens(&call.body),
         );
 
-        let mut messages = messages(&request);
-        let is_user = |message: &Value| message["role"] == "user";
+        let messages = messages(&request.body, request.endpoint);
         let question = Question::new(
             &messages
                 .iter()
@@ -85,11 +94,12 @@ impl Prompt {
                 .map(text_of)
                 .unwrap_or_default(),
         );
-        let mode = match messages.pop() {
-            Some(last) if !is_user(&last) => Mode::Continuation,
-            _ if request.option("thorough")? == Some(true) => Mode::Thorough,
-            _ if question.is_open() => Mode::OpenQuestion,
-            _ => Mode::Question,
+        // After a tool call, there is no message of the user to which drafts could be added.
+        let is_thorough = request.option("thorough")? == Some(true);
+        let mode = if is_thorough && messages.last().is_some_and(is_user) {
+            Mode::Thorough
+        } else {
+            Mode::Cascade
         };
         Ok(Self {
             request,
@@ -130,9 +140,11 @@ impl Prompt {
         };
         request.conversation = request.affinity().map(seat);
         match duty {
-            Duty::Vote | Duty::Escalation => {}
+            Duty::Single | Duty::Escalation => {}
+            Duty::Vote => ask_for_marked_answer(&mut request.body, request.endpoint),
             // Samples that are equal by construction would always agree.
             Duty::Sample => {
+                ask_for_marked_answer(&mut request.body, request.endpoint);
                 if request
                     .body
                     .value("temperature")
@@ -145,9 +157,10 @@ impl Prompt {
                     request.body.set("seed", &seed.wrapping_add(number as i64));
                 }
             }
-            Duty::Draft(role) => instruct(&mut request, role.instruction()),
+            Duty::Draft(role) => instruct(&mut request.body, request.endpoint, role.instruction()),
             Duty::Merge => instruct(
-                &mut request,
+                &mut request.body,
+                request.endpoint,
                 &merge_instruction(&Vec::from_iter(drafts.iter().copied().map(start))),
             ),
         }
@@ -164,7 +177,8 @@ impl Prompt {
     ) -> Result<(Ending, SourceState), OpenAiError> {
         let choice = completion.choices.first().cloned().unwrap_or_default();
         let is_cut_off = choice.finish_reason.as_deref() == Some("length");
-        if choice.text.trim().is_empty() && choice.tool_calls.is_empty() {
+        let text = choice.answer();
+        if text.trim().is_empty() && choice.tool_calls.is_empty() {
             let cause = if is_cut_off {
                 "reached the token limit before its answer began"
             } else {
@@ -178,7 +192,7 @@ impl Prompt {
         }
         let answer = match choice.tool_calls.as_slice() {
             _ if is_cut_off => None,
-            [] => self.question.final_answer(&choice.text),
+            [] => self.question.final_answer(text),
             calls => calls
                 .iter()
                 .map(call_as_json)
@@ -187,15 +201,34 @@ impl Prompt {
         };
         let final_answer = answer
             .as_ref()
-            .filter(|answer| !answer.is_whole_text())
-            .map(|answer| start(&answer.to_string()).to_owned());
+            .filter(|answer| !answer.is_whole_reply())
+            .map(|answer| start(answer.text()).to_owned());
         let state = SourceState::Answered {
-            text: start(&choice.text).to_owned(),
+            text: start(text).to_owned(),
             final_answer,
             is_cut_off,
         };
         Ok((answer.map_or(Ending::Inconclusive, Ending::Answered), state))
     }
+}
+
+/// Asks the model to mark its final answer, unless the request has a format of its own or does not
+/// end with the user's message.
+pub fn ask_for_marked_answer(body: &mut RequestBody, endpoint: Endpoint) {
+    let messages = messages(body, endpoint);
+    let has_format_field = FORMAT_FIELDS
+        .iter()
+        .any(|field| !body.value(field).is_null());
+    let has_own_marker = messages
+        .iter()
+        .any(|message| names_a_marker(&text_of(message)));
+    if !has_format_field && !has_own_marker && messages.last().is_some_and(is_user) {
+        instruct(body, endpoint, MARK_INSTRUCTION);
+    }
+}
+
+fn is_user(message: &Value) -> bool {
+    message["role"] == "user"
 }
 
 fn start(text: &str) -> &str {
@@ -212,13 +245,13 @@ fn call_as_json(call: &ToolCall) -> Option<Value> {
     Some(json!({ &call.name: parse_untrusted::<Value>(call.arguments.as_bytes()).ok()? }))
 }
 
-fn messages_field(request: &Request) -> &'static str {
-    request.endpoint.info().history_field.unwrap_or("messages")
+fn messages_field(endpoint: Endpoint) -> &'static str {
+    endpoint.info().history_field.unwrap_or("messages")
 }
 
 /// Returns the messages of a request. The input of a response can also be the text of one.
-fn messages(request: &Request) -> Vec<Value> {
-    match request.body.value(messages_field(request)) {
+fn messages(body: &RequestBody, endpoint: Endpoint) -> Vec<Value> {
+    match body.value(messages_field(endpoint)) {
         Value::Array(messages) => messages,
         content => vec![json!({ "role": "user", "content": content })],
     }
@@ -235,14 +268,14 @@ fn text_of(message: &Value) -> String {
 
 /// Appends an instruction to the last message, because some chat templates refuse two user messages
 /// in a row.
-fn instruct(request: &mut Request, instruction: &str) {
-    let mut messages = messages(request);
+fn instruct(body: &mut RequestBody, endpoint: Endpoint, instruction: &str) {
+    let mut messages = messages(body, endpoint);
     match messages
         .last_mut()
         .and_then(|message| message.get_mut("content"))
     {
         Some(Value::Array(parts)) => {
-            let kind = if request.endpoint == Endpoint::Responses {
+            let kind = if endpoint == Endpoint::Responses {
                 "input_text"
             } else {
                 "text"
@@ -254,9 +287,9 @@ fn instruct(request: &mut Request, instruction: &str) {
         }
         None => messages.push(json!({ "role": "user", "content": instruction })),
     }
-    request.body.set(messages_field(request), &messages);
+    body.set(messages_field(endpoint), &messages);
     for field in TOOL_FIELDS {
-        request.body.remove(field);
+        body.remove(field);
     }
 }
 
@@ -265,7 +298,6 @@ mod tests {
     use mesh30k_tasks_core::caller::Caller;
 
     use super::*;
-    use crate::RequestBody;
 
     fn prompt(endpoint: Endpoint, mut body: Value) -> Prompt {
         body["model"] = COUNCIL.into();
@@ -294,6 +326,28 @@ mod tests {
                 .value("temperature"),
             0
         );
+    }
+
+    #[test]
+    fn only_voters_without_a_format_are_asked_to_mark_their_answer() {
+        let is_asked = |question: &str, format: Value, duty| {
+            let messages = json!([{ "role": "user", "content": question }]);
+            let body = json!({ "messages": messages, "response_format": format });
+            let call = prompt(Endpoint::Chat, body).for_call("m", duty, 0, &[]);
+            call.body.value("messages") != messages
+        };
+        assert!(is_asked("How many?", Value::Null, Duty::Vote));
+        assert!(!is_asked("How many?", Value::Null, Duty::Single));
+        assert!(!is_asked(
+            "How many? Use \\boxed{}.",
+            Value::Null,
+            Duty::Vote
+        ));
+        assert!(!is_asked(
+            "How many?",
+            json!({ "type": "json_object" }),
+            Duty::Vote
+        ));
     }
 
     #[test]

@@ -21,7 +21,7 @@ pub(super) fn one_line(error: &OpenAiError) -> String {
 pub(super) fn votes(groups: Vec<Group<usize>>) -> Vec<Vote> {
     if groups
         .iter()
-        .all(|group| group.answer.is_whole_text() && group.voters.len() == 1)
+        .all(|group| group.answer.is_whole_reply() && group.voters.len() == 1)
     {
         return Vec::new();
     }

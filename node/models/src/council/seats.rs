@@ -1,115 +1,298 @@
-//! Chooses the models of a council.
+//! Chooses the models of a council: those that the user has named, or the best for their cost in a
+//! check, or else the three best by their sizes.
 
-use std::collections::BTreeSet;
+use std::cmp::Reverse;
 
 use mesh30k_api::models::ModelRow;
-use mesh30k_models_core::council::Panel;
+use mesh30k_api::scores::{Score, results};
+use mesh30k_api::sources::CheckedOutcome;
+use mesh30k_models_core::council::{Mode, Outcome, Panel, choose, track_record};
 use mesh30k_tasks_core::models::{Fit, RequestNeeds};
+use mesh30k_types::agent_name::AgentName;
 
 use crate::OpenAiError;
 use crate::selection::Selection;
 
-/// Number of models in a council whose models are not named: two voters and the strongest.
-const DEFAULT_SIZE: usize = 3;
+/// Number of models in a cascade whose models are not named: two voters and the strongest.
+const CASCADE_SEATS: usize = 3;
+/// Maximum number of models in any council whose models are not named.
+pub(super) const SEATS_MAX: usize = 5;
 
 /// The models of one council.
 #[derive(Debug)]
 pub(super) struct Seats {
-    /// The values for a request's `model`.
+    /// The values for a request's `model`, the weakest first.
     pub(super) models: Vec<String>,
     /// Its indexes point into `models`.
     pub(super) panel: Panel,
+    pub(super) mode: Mode,
     pub(super) warnings: Vec<String>,
+    /// The score of each of `models` in one check. Empty if no check has them all.
+    scores: Vec<Score>,
+}
+
+/// The servers that a request may use, the best first.
+struct Candidates<'a> {
+    selection: &'a Selection,
+    ranked: Vec<&'a ModelRow>,
+    needs: RequestNeeds,
 }
 
 impl Seats {
-    /// Seats the models that the user has named, or else the best ones that suit the request.
+    /// Seats the models for a request that asks for `mode`. A check may replace a cascade with one
+    /// model.
     pub(super) fn choose(
         selection: &Selection,
         rows: &[ModelRow],
         needs: RequestNeeds,
+        mode: Mode,
     ) -> Result<Self, OpenAiError> {
-        let ranked = selection.ranked(rows, needs);
-        if ranked.is_empty() {
+        let candidates = Candidates {
+            selection,
+            ranked: selection.ranked(rows, needs),
+            needs,
+        };
+        if candidates.ranked.is_empty() {
             return Err(selection.no_model("chat"));
         }
-        let largest_context = ranked
-            .iter()
-            .filter_map(|row| row.model.context_tokens)
-            .max();
-        let has_room = ranked
-            .iter()
-            .any(|row| row.model.fit(needs) <= Fit::Crowded);
-        let objection = |row: &ModelRow| match row.model.fit(needs) {
-            // Some servers would silently ignore an image, or drop the start of the prompt.
-            Fit::LacksAbility => Some("does not accept the request's tools, images or audio"),
-            // The prompt's length is only an estimate, so the largest context may still be enough.
-            Fit::TooSmall(_) if has_room || row.model.context_tokens < largest_context => {
-                Some("has too small a context for the prompt")
-            }
-            _ => None,
-        };
 
-        // Each name gets one seat, even if several owners serve it. The weakest model comes first.
-        let mut names = selection.names().to_vec();
-        if names.is_empty() {
-            let mut suitable = BTreeSet::new();
-            for row in &ranked {
-                if suitable.len() < DEFAULT_SIZE && !names.contains(&row.name) {
-                    names.insert(0, row.name);
-                    suitable.extend(objection(row).is_none().then_some(row.name));
-                }
-            }
-        }
-        let mut seats = Self {
-            models: Vec::new(),
-            panel: Panel {
-                voters: Vec::new(),
-                strongest: None,
-            },
-            warnings: Vec::new(),
+        let seats = if selection.names().is_empty() {
+            candidates.seat_best(mode)
+        } else {
+            candidates.seat_named(mode)
         };
-        let mut is_last_seated = false;
-        for name in &names {
-            let best = ranked
-                .iter()
-                .filter(|row| row.name == *name)
-                .min_by_key(|row| objection(row));
-            let model = match best.map(|row| (row, objection(row))) {
-                Some((row, None)) => Some(selection.address(row)),
-                Some((row, Some(objection))) => {
-                    seats.warnings.push(format!(
-                        "{} was left out, because it {objection}",
-                        row.model.id
-                    ));
-                    None
-                }
-                None => {
-                    seats.warnings.push(format!(
-                        "{name} is not among the chat models that are served now"
-                    ));
-                    // The list of models lacks a host that was slow to respond. A call can still
-                    // reach it.
-                    selection.trusts_everybody().then(|| name.to_string())
-                }
-            };
-            is_last_seated = model.is_some();
-            seats.models.extend(model);
-        }
-
         if seats.models.is_empty() {
             return Err(OpenAiError::invalid(
                 "model",
                 format!("no model suits the request: {}", seats.warnings.join("; ")),
             ));
         }
-        // A named voter is not promoted if the strongest model is missing, because nobody has said
-        // that it is stronger.
-        seats.panel.voters = (0..seats.models.len()).collect();
-        if is_last_seated || selection.names().is_empty() {
-            seats.panel.strongest = seats.panel.voters.pop();
-        }
         Ok(seats)
+    }
+
+    /// Returns how often this council was right in its check, when it had this outcome.
+    pub(super) fn in_check(&self, outcome: Outcome) -> Option<CheckedOutcome> {
+        let set = self.scores.first()?.set;
+        let results = results(&Vec::from_iter(&self.scores));
+        let record = track_record(&results, &self.panel, self.mode, outcome)?;
+        Some(CheckedOutcome { set, record })
+    }
+
+    /// Makes the last model the strongest.
+    fn new(models: Vec<String>, mode: Mode, warnings: Vec<String>) -> Self {
+        let mut voters: Vec<usize> = (0..models.len()).collect();
+        let strongest = voters.pop();
+        Self {
+            models,
+            panel: Panel { voters, strongest },
+            mode,
+            warnings,
+            scores: Vec::new(),
+        }
+    }
+
+    /// Lets the last model vote like the others, because nothing says that it is stronger.
+    fn demote_strongest(&mut self) {
+        self.panel.voters.extend(self.panel.strongest.take());
+    }
+}
+
+impl<'a> Candidates<'a> {
+    fn seat_named(&self, mode: Mode) -> Seats {
+        let mut models = Vec::new();
+        let mut warnings = Vec::new();
+        let mut rows = Vec::new();
+        let mut is_last_seated = false;
+        for name in self.selection.names() {
+            let model = match self.server(*name) {
+                Some(Ok(row)) => {
+                    rows.push(row);
+                    Some(self.selection.address(row))
+                }
+                Some(Err(warning)) => {
+                    warnings.push(warning);
+                    None
+                }
+                None => {
+                    warnings.push(format!(
+                        "{name} is not among the chat models that are served now"
+                    ));
+                    // The list of models lacks a host that was slow to respond. A call can still
+                    // reach it.
+                    self.selection.trusts_everybody().then(|| name.to_string())
+                }
+            };
+            is_last_seated = model.is_some();
+            models.extend(model);
+        }
+
+        let mut seats = Seats::new(models, mode, warnings);
+        if !is_last_seated {
+            seats.demote_strongest();
+        }
+        let check = self.widest_check(&rows);
+        if check.len() == seats.models.len() {
+            seats.scores = check.into_iter().map(|(_, score)| score.clone()).collect();
+        }
+        seats
+    }
+
+    fn seat_best(&self, mode: Mode) -> Seats {
+        // Each name gets one seat, even if several owners serve it.
+        let mut names = Vec::new();
+        let mut suitable = Vec::new();
+        let mut warnings = Vec::new();
+        for row in &self.ranked {
+            if names.contains(&row.name) {
+                continue;
+            }
+            names.push(row.name);
+            match self.server(row.name) {
+                Some(Ok(row)) => suitable.push(row),
+                Some(Err(warning)) if suitable.len() < CASCADE_SEATS => warnings.push(warning),
+                Some(Err(_)) | None => {}
+            }
+        }
+
+        match self.seat_by_check(&suitable, mode) {
+            Some(seats) => Seats { warnings, ..seats },
+            None => self.seat_by_rank(&suitable, mode, warnings),
+        }
+    }
+
+    /// Returns `None` unless a check of enough questions has compared the best model with others.
+    fn seat_by_check(&self, suitable: &[&'a ModelRow], mode: Mode) -> Option<Seats> {
+        let mut check = self.widest_check(suitable);
+        if check.len() < suitable.len().min(2) {
+            return None;
+        }
+        check.sort_by_cached_key(|(_, score)| Reverse(score.marks.right()));
+        let scores: Vec<&Score> = check.iter().map(|(_, score)| *score).collect();
+        let choice = choose(&results(&scores))?;
+
+        let (mode, best_first): (Mode, Vec<usize>) = match (mode, choice.voters) {
+            (Mode::Thorough, _) => (mode, (0..check.len()).collect()),
+            (_, Some([weaker, stronger])) => {
+                (Mode::Cascade, vec![choice.strongest, stronger, weaker])
+            }
+            (_, None) => {
+                let stand_ins = (0..check.len()).filter(|model| *model != choice.strongest);
+                (
+                    Mode::Single,
+                    [choice.strongest].into_iter().chain(stand_ins).collect(),
+                )
+            }
+        };
+        let mut models = Vec::new();
+        let mut scores = Vec::new();
+        for model in best_first.into_iter().take(SEATS_MAX).rev() {
+            let (row, score) = check[model];
+            models.push(self.selection.address(row));
+            scores.push(score.clone());
+        }
+        Some(Seats {
+            scores,
+            ..Seats::new(models, mode, Vec::new())
+        })
+    }
+
+    fn seat_by_rank(
+        &self,
+        suitable: &[&'a ModelRow],
+        mode: Mode,
+        mut warnings: Vec<String>,
+    ) -> Seats {
+        let is_rated = |row: &&ModelRow| row.model.parameters.is_some() || self.has_score(row);
+        let has_order = suitable.len() < 2 || suitable.iter().take(CASCADE_SEATS).all(is_rated);
+        let count = if has_order && mode != Mode::Thorough {
+            CASCADE_SEATS
+        } else {
+            SEATS_MAX
+        };
+
+        let unrated = suitable.iter().find(|row| !is_rated(row));
+        match (suitable, unrated) {
+            ([_, _, ..], Some(row)) => warnings.push(format!(
+                "{} has neither a size nor a score, so it cannot be ranked; `mesh30k model check` \
+                 finds the best model",
+                row.model.id
+            )),
+            ([first, second, ..], None)
+                if first.model.parameters == second.model.parameters && !self.has_score(first) =>
+            {
+                warnings.push(format!(
+                    "{} and {} have the same size, so their order is arbitrary; `mesh30k model \
+                     check` finds the better one",
+                    first.model.id, second.model.id
+                ));
+            }
+            _ => {}
+        }
+
+        let seated = suitable.iter().take(count).rev();
+        let models = seated.map(|row| self.selection.address(row)).collect();
+        let mut seats = Seats::new(models, mode, warnings);
+        if !has_order {
+            seats.demote_strongest();
+        }
+        seats
+    }
+
+    /// Returns a server of this name that suits the request, or else a warning. Returns `None` if
+    /// there is no such server at all.
+    fn server(&self, name: AgentName) -> Option<Result<&'a ModelRow, String>> {
+        let servers = self.ranked.iter().copied().filter(|row| row.name == name);
+        let row = servers.min_by_key(|row| self.objection(row))?;
+        Some(match self.objection(row) {
+            None => Ok(row),
+            Some(objection) => Err(format!(
+                "{} was left out, because it {objection}",
+                row.model.id
+            )),
+        })
+    }
+
+    fn objection(&self, row: &ModelRow) -> Option<&'static str> {
+        match row.model.fit(self.needs) {
+            // Some servers would silently ignore an image, or drop the start of the prompt.
+            Fit::LacksAbility => Some("does not accept the request's tools, images or audio"),
+            // The prompt's length is only an estimate, so the largest context may still be enough.
+            Fit::TooSmall(_) => {
+                let has_better = self.ranked.iter().any(|other| {
+                    other.model.fit(self.needs) <= Fit::Crowded
+                        || other.model.context_tokens > row.model.context_tokens
+                });
+                has_better.then_some("has too small a context for the prompt")
+            }
+            _ => None,
+        }
+    }
+
+    fn has_score(&self, row: &ModelRow) -> bool {
+        !self.selection.scores_of(row, &self.ranked).is_empty()
+    }
+
+    /// Returns the models that one check has measured, in their order. Of the checks of the first
+    /// model, it takes the one with the most of these models, and then with the most questions.
+    fn widest_check(&self, models: &[&'a ModelRow]) -> Vec<(&'a ModelRow, &'a Score)> {
+        let scores: Vec<Vec<&'a Score>> = models
+            .iter()
+            .map(|row| self.selection.scores_of(row, &self.ranked))
+            .collect();
+
+        let mut checks = Vec::new();
+        for first in scores.first().into_iter().flatten() {
+            let mut check = Vec::new();
+            for (row, scores) in models.iter().zip(&scores) {
+                let score = scores.iter().find(|it| it.questions == first.questions);
+                check.extend(score.map(|score| (*row, *score)));
+            }
+            checks.push((check, first.marks.questions()));
+        }
+        let widest = checks
+            .into_iter()
+            .max_by_key(|(check, questions)| (check.len(), *questions));
+        widest.map(|(check, _)| check).unwrap_or_default()
     }
 }
 
@@ -125,7 +308,8 @@ mod tests {
             models,
             panel,
             warnings,
-        } = Seats::choose(selection, rows, needs).unwrap();
+            ..
+        } = Seats::choose(selection, rows, needs, Mode::Cascade).unwrap();
         let voters: Vec<&str> = panel
             .voters
             .iter()
@@ -167,6 +351,19 @@ mod tests {
                 expected
             );
         }
+    }
+
+    #[test]
+    fn without_a_size_no_model_is_the_strongest() {
+        let rows = [
+            row("a", None, OWN),
+            row("b", None, OWN),
+            row("c", Some(1), OWN),
+        ];
+        assert_eq!(
+            seated(&selection("council", None), &rows, RequestNeeds::default()),
+            "b a c then nobody, 1 warnings"
+        );
     }
 
     #[test]
@@ -214,6 +411,6 @@ mod tests {
             seated(&selection("council:s", None), &rows, needs),
             " then s, 0 warnings"
         );
-        assert!(Seats::choose(&selection("council:m", None), &rows, needs).is_err());
+        assert!(Seats::choose(&selection("council:m", None), &rows, needs, Mode::Cascade).is_err());
     }
 }

@@ -15,10 +15,13 @@ mod plain;
 mod reply;
 mod request;
 
-use mesh30k_tasks_core::models::{COUNCIL, virtual_model};
+use futures::future;
+use mesh30k_tasks_core::models::{COUNCIL, Endpoint, virtual_model};
 use mesh30k_types::failure::{Failure, FailureCode};
+use serde_json::json;
 
 use crate::calls::{Fallback, ModelCall, Models};
+use crate::progress::Progress;
 use crate::scores::Scores;
 
 pub use body::RequestBody;
@@ -62,26 +65,38 @@ impl Gateway {
     ///
     /// # Errors
     /// Fails if the request is refused, no model answers, or the model server returns an error.
-    pub async fn send(&self, request: Request) -> Result<Reply, OpenAiError> {
-        if request
-            .body
-            .get::<String>("model")?
-            .as_deref()
-            .and_then(virtual_model)
-            == Some(COUNCIL)
-        {
-            return Box::pin(self.convene(request)).await;
+    pub async fn send(&self, mut request: Request) -> Result<Reply, OpenAiError> {
+        let wants_progress = request.is_stream() && request.option("progress")? == Some(true);
+        if wants_progress && request.endpoint == Endpoint::Chat {
+            let options = json!({ "include_usage": true });
+            request.body.set("stream_options", &options);
         }
+
+        let model = request.body.get::<String>("model")?;
+        if model.as_deref().and_then(virtual_model) == Some(COUNCIL) {
+            let meeting = Box::pin(self.convene(request)).await?;
+            return if wants_progress {
+                Ok(Progress::stream(|progress| meeting.run(Some(progress))))
+            } else {
+                Box::pin(meeting.run(None)).await
+            };
+        }
+
         if request.option("thorough")? == Some(true) {
             return Err(OpenAiError::invalid(
                 "mesh30k.thorough",
                 format!("`thorough` needs the model `{COUNCIL}`"),
             ));
         }
-        let Some(checks) = self.checks_of(&request).await? else {
-            return self.route(request).await;
-        };
-        self.check(checks, self.route(request).await?).await
+        let checks = self.checks_of(&request).await?;
+        let mut reply = self.route(request).await?;
+        if let Some(checks) = checks {
+            reply = self.check(checks, reply).await?;
+        }
+        if wants_progress {
+            reply = Progress::stream(|_| future::ready(Ok(reply)));
+        }
+        Ok(reply)
     }
 
     /// Sends a request to the model that it names, without `auto` or the requester's checks.

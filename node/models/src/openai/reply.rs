@@ -238,6 +238,19 @@ impl Reply {
         Ok(&self.summary)
     }
 
+    /// Reads a stream until the model has begun to answer or to think, and keeps the events.
+    /// Returns `false` if the reply has ended before that, or is no stream.
+    pub(crate) async fn has_begun(&mut self) -> Result<bool, OpenAiError> {
+        while self.source.is_some() {
+            let first = self.summary.completion.choices.first();
+            if first.is_some_and(|it| !(it.text.is_empty() && it.reasoning.is_empty())) {
+                return Ok(true);
+            }
+            self.advance().await?;
+        }
+        Ok(false)
+    }
+
     /// Returns the next event, or `None` at the end. A whole reply has no events. This is not
     /// cancel safe.
     ///

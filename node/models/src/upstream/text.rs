@@ -40,7 +40,9 @@ impl Text {
         } else {
             self.body.extend_from_slice(bytes);
         }
-        if self.completion.text().len().max(self.body.len()) > OUTPUT_BYTES_MAX {
+        let first_choice = self.completion.choices.first();
+        let text_bytes = first_choice.map_or(0, |choice| choice.text.len());
+        if text_bytes.max(self.body.len()) > OUTPUT_BYTES_MAX {
             return Err(FailRequest::permanent(format!(
                 "the answer exceeds the limit of {OUTPUT_BYTES_MAX} bytes"
             )));
@@ -76,7 +78,7 @@ impl Text {
             .completion
             .choices
             .iter()
-            .any(|choice| !choice.reasoning.is_empty());
+            .any(|choice| !choice.reasoning.is_empty() || choice.answer() != choice.text);
         self
     }
 

@@ -22,6 +22,7 @@ MODELS = ["mixtral-8x7b", "175b-verification", "gpt-4"]
 COUNCIL = "council:" + ",".join(MODELS)
 QUESTIONS = int(os.environ.get("QUESTIONS", 100))
 CAPITAL = "What is the capital of France?"
+MARKED = "It lies on the Seine.\nAnswer: Paris"
 ENDLESS = Script("Nice", delay_s=600)
 
 
@@ -82,12 +83,13 @@ def council_is_as_good_as_the_strong_model_with_fewer_calls():
 
 
 def sources_name_every_model_and_member():
-    follow("Paris", "The capital of France is Paris.", "Lyon")
+    follow("Paris", MARKED, "Lyon")
     reply = ask(CAPITAL)
     sources = reply.mesh30k["council"]
-    same((text(reply), sources["votes"]), ("The capital of France is Paris.", [{"answer": "Paris", "calls": [0, 1]}]))
+    same((text(reply), sources["votes"]), (MARKED, [{"answer": "Paris", "calls": [0, 1]}]))
     same([(call["model"], call["member"]) for call in sources["calls"]], list(zip(MODELS, ["ana", "ben"])))
     same(request_counts(), [1, 1, 0])
+    assert '"Answer:"' in servers[0].requests[0]["messages"][0]["content"]
     chunks = client.chat.completions.create(model="council", messages=[{"role": "user", "content": CAPITAL}], stream=True)
     assert "Paris" in "".join(chunk.choices[0].delta.content or "" for chunk in chunks)
 
@@ -97,7 +99,7 @@ def slow_voter_is_cancelled_and_the_bill_equals_the_ledger():
         rows = json.loads(user.run("market", "carbon", "report", "--json"))["uses"]
         return [sum(row[figure] for row in rows if row["purpose"] == "education") for figure in ("base_uftns", "carbon_ug")]
 
-    follow(ENDLESS, Script("Paris", 2), Script("It is Paris.", 2))
+    follow(ENDLESS, Script("Paris", 2), Script(MARKED, 2))
     begun = time.monotonic()
     reply = ask(CAPITAL, f"{COUNCIL},absent", purpose="education")
     took_s = time.monotonic() - begun
@@ -114,7 +116,7 @@ def slow_voter_is_cancelled_and_the_bill_equals_the_ledger():
 
 
 def failures_are_reported_as_they_are():
-    follow("Paris", "Lyon", Script("out of memory", status=500))
+    follow(MARKED, "Answer: Lyon", Script("out of memory", status=500))
     tie = ask(CAPITAL)
     assert outcome(tie) == "tied" and text(tie).startswith("This is a tie") and "out of memory" in str(tie.mesh30k), tie
     code, stdout, stderr = user.attempt("ask", "--model", COUNCIL, "--json", CAPITAL)
@@ -147,8 +149,27 @@ def thorough_ask_merges_drafts_about_its_stdin():
     same(ended.stdout, "Add a test.\n")
     for words in ["as the architect", "as the critic", "gpt-4 merged the drafts", "CO2e"]:
         assert words in ended.stderr, ended.stderr
-    (merge,) = (request["messages"][0]["content"] for request in servers[2].requests)
+    _, merge = (request["messages"][0]["content"] for request in servers[2].requests)
     assert merge.startswith("Review this change\n\n+ retry(3);") and "It lacks a test." in merge and "<|" not in merge, merge
+
+
+def answer_is_printed_while_it_is_written_and_without_thoughts():
+    follow("The air.", "The sea.", Script("<think>Why?</think>\nLight is scattered.\n", end_delay_s=600))
+    for model in (COUNCIL, MODELS[2]):
+        with user.spawn("ask", "--model", model, "Why is the sky blue?", stdout=subprocess.PIPE) as command:
+            same(command.stdout.readline(), "Light is scattered.\n")
+            command.kill()
+    eventually("the server has stopped", lambda: servers[2].cancelled, 2)
+
+
+def check_chooses_the_council():
+    records = RECORDS[100:160]
+    write_questions("word-problems.jsonl", records)
+    follow("Answer: 1", "Answer: 1", None)
+    user.run("model", "check", "word-problems.jsonl")
+    follow("Answer: 1", "Answer: 1", None)
+    sources = ask(records[0]["question"], "council#word-problems").mesh30k["council"]
+    same((sources["outcome"], request_counts(), sources["in_check"]["questions"]), ("single", [0, 0, 1], 60))
 
 
 def interrupt_stops_every_call():
@@ -181,7 +202,7 @@ def file_resumes_and_survives_a_damaged_line():
 
 
 def plan_asks_the_council_of_other_members():
-    follow("Paris", "The capital of France is Paris.", "Lyon")
+    follow("Paris", MARKED, "Lyon")
     (user.home / "capital.plan").write_text(f'plan(budget=5);\nvote = council.ask(question="{CAPITAL}", model="{COUNCIL}");\n')
     user.run("plan", "approve", "capital.plan", "--yes")
     user.run("plan", "run", "capital.plan")
@@ -313,6 +334,7 @@ with Lab() as lab:
         slow_voter_is_cancelled_and_the_bill_equals_the_ledger,
         one_budget_covers_all_calls,
         thorough_ask_merges_drafts_about_its_stdin,
+        answer_is_printed_while_it_is_written_and_without_thoughts,
         interrupt_stops_every_call,
         file_resumes_and_survives_a_damaged_line,
         plan_asks_the_council_of_other_members,
@@ -321,5 +343,6 @@ with Lab() as lab:
         question_over_its_budget_does_not_stop_the_file,
         check_stores_no_score_that_it_has_not_measured,
         failures_are_reported_as_they_are,
+        check_chooses_the_council,
         freeze_refuses_the_question,
     )

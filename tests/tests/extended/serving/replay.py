@@ -20,6 +20,8 @@ class Script:
     text: str = ""
     delay_s: float = 0
     status: int = 200
+    # The pause between the text of a stream and its end.
+    end_delay_s: float = 0
 
 
 class Replay(ThreadingHTTPServer):
@@ -57,7 +59,8 @@ class Handler(BaseHTTPRequestHandler):
             return self.send(404, "{}")
         question = request["messages"][-1]["content"]
         server.requests.append(request)
-        script = server.script or Script(RESPONSES.get(question, {}).get(server.model, "ok"))
+        # A council or a check appends its instruction as a paragraph.
+        script = server.script or Script(RESPONSES.get(question.split("\n\n")[0], {}).get(server.model, "ok"))
         # The connection becomes readable when the node closes it.
         if select.select([self.connection], [], [], script.delay_s)[0]:
             server.cancelled += 1
@@ -68,6 +71,10 @@ class Handler(BaseHTTPRequestHandler):
         choice = {"index": 0, "finish_reason": "stop"}
         message = {"role": "assistant", "content": script.text}
         head = {"id": "chatcmpl-1", "created": 0, "model": server.model, "usage": usage | {"total_tokens": sum(usage.values())}}
+        if request.get("stream") and script.end_delay_s:
+            self.send(200, f"data: {json.dumps({'choices': [{'index': 0, 'delta': message}]})}\n\n", "text/event-stream")
+            server.cancelled += bool(select.select([self.connection], [], [], script.end_delay_s)[0])
+            return
         if request.get("stream"):
             chunk = head | {"object": "chat.completion.chunk", "choices": [choice | {"delta": message}]}
             return self.send(200, f"data: {json.dumps(chunk)}\n\ndata: [DONE]\n\n", "text/event-stream")

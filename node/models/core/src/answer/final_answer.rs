@@ -3,144 +3,93 @@
 use std::cmp::Reverse;
 use std::fmt;
 
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
-use super::tokens::Token;
-
-/// A whole text is displayed with at most this many characters.
-const SHOWN_CHARS_MAX: usize = 80;
+use super::question::without_full_stop;
+use super::spelling;
 
 /// The part of a reply that is compared with other replies. It displays as one line.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct FinalAnswer(Content);
-
-#[derive(Clone, Debug, PartialEq, Eq)]
-enum Content {
-    /// Numbers, times and words, in their order.
-    Terms(Vec<Token>),
-    /// JSON with sorted keys.
-    Json(String),
-    /// A whole reply to an open question.
-    Text(String),
+#[derive(Clone, Debug)]
+pub struct FinalAnswer {
+    /// As the model wrote it, without markup.
+    text: String,
+    /// The form that is compared.
+    canonical: String,
+    is_whole_reply: bool,
 }
+
+/// A short hash of a [`FinalAnswer`]. It lets a score say which models agreed on a question,
+/// without their answers. Two different answers have the same one with a probability of 2^-16.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[schemars(inline)]
+pub struct Fingerprint(pub u16);
 
 impl FinalAnswer {
     /// Returns an answer that is structured data. The order of an object's keys does not matter.
     pub fn of_json(mut json: Value) -> Self {
         normalise(&mut json);
-        Self(Content::Json(json.to_string()))
-    }
-
-    /// Returns `None` if there are no terms.
-    pub(super) fn of_terms(terms: Vec<Token>) -> Option<Self> {
-        (!terms.is_empty()).then_some(Self(Content::Terms(terms)))
-    }
-
-    pub(super) fn of_word(word: &str) -> Self {
-        Self(Content::Terms(vec![Token::Word {
-            text: word.to_owned(),
-            lowercase: word.to_lowercase(),
-        }]))
-    }
-
-    /// Returns an answer that is the whole text. Case, spacing and a final full stop matter only if
-    /// it has several lines, as code has.
-    pub fn of_text(text: &str) -> Self {
-        let text = text.trim();
-        if text.contains('\n') {
-            return Self(Content::Text(text.to_owned()));
+        Self {
+            text: json.to_string(),
+            canonical: json.to_string(),
+            is_whole_reply: false,
         }
-        let words: Vec<&str> = text.trim_end_matches('.').split_whitespace().collect();
-        Self(Content::Text(words.join(" ").to_lowercase()))
+    }
+
+    /// Reads a reply that is one JSON object or list, possibly in a code block.
+    pub(super) fn of_json_text(reply: &str) -> Option<Self> {
+        let text = spelling::unwrapped(reply.trim());
+        let json: Value = serde_json::from_str(text.strip_prefix("json").unwrap_or(text)).ok()?;
+        (json.is_object() || json.is_array()).then(|| Self::short(Self::of_json(json).text()))
+    }
+
+    /// Returns an answer that a reply has set apart.
+    pub(super) fn short(text: &str) -> Self {
+        Self {
+            text: text.to_owned(),
+            canonical: spelling::canonical(text),
+            is_whole_reply: false,
+        }
+    }
+
+    /// Returns a whole reply as an answer, if it has one line. Longer ones are hardly ever equal.
+    pub(super) fn of_line(reply: &str) -> Option<Self> {
+        let line = spelling::unwrapped(without_full_stop(reply.trim()));
+        (line.lines().count() == 1).then(|| Self {
+            is_whole_reply: true,
+            ..Self::short(line)
+        })
     }
 
     /// Returns whether the reply had no short answer, so that its whole text is compared.
-    pub const fn is_whole_text(&self) -> bool {
-        matches!(self.0, Content::Text(_))
+    pub const fn is_whole_reply(&self) -> bool {
+        self.is_whole_reply
     }
 
-    /// Returns whether two answers are the same. This is not transitive: `5` agrees with `5 km` and
-    /// with `5 miles`.
-    pub fn agrees_with(&self, other: &Self) -> bool {
-        match (&self.0, &other.0) {
-            (Content::Terms(own), Content::Terms(other)) => are_same_terms(own, other),
-            (own, other) => own == other,
-        }
+    /// Returns the answer as the model wrote it, without markup. It can have several lines.
+    pub fn text(&self) -> &str {
+        &self.text
     }
 
-    /// Returns whether this answer has the `known` one, which no negation or `or` puts in doubt. It
-    /// may have more, such as a first name or a unit.
-    pub(super) fn includes(&self, known: &Self) -> bool {
-        let (Content::Terms(own), Content::Terms(known)) = (&self.0, &known.0) else {
-            return self.agrees_with(known);
-        };
-        let start = own
-            .windows(known.len())
-            .position(|terms| are_same_terms(terms, known));
-        // A number in a formula is not the formula's value.
-        let is_formula = own.len() > known.len() && own.iter().any(|term| term.key().is_none());
-        let is_doubtful = |term: &Token| term.is_negation() || term.is_any_of("or than");
-        start.is_some_and(|start| !is_formula && !own.iter().take(start).any(is_doubtful))
+    pub fn fingerprint(&self) -> Fingerprint {
+        let [first, second, ..] = *blake3::hash(self.canonical.as_bytes()).as_bytes();
+        Fingerprint(u16::from_le_bytes([first, second]))
     }
 }
+
+impl PartialEq for FinalAnswer {
+    fn eq(&self, other: &Self) -> bool {
+        self.canonical == other.canonical
+    }
+}
+
+impl Eq for FinalAnswer {}
 
 impl fmt::Display for FinalAnswer {
     fn fmt(&self, formatter: &mut fmt::Formatter) -> fmt::Result {
-        match &self.0 {
-            Content::Terms(terms) => {
-                let is_formula = terms.iter().any(|term| term.key().is_none());
-                formatter.write_str(
-                    &Vec::from_iter(terms.iter().map(shown)).join(if is_formula {
-                        ""
-                    } else {
-                        " "
-                    }),
-                )
-            }
-            Content::Json(json) => formatter.write_str(json),
-            Content::Text(text) => {
-                let line = text.lines().next().unwrap_or_default();
-                let is_cut = line.len() < text.len() || line.chars().count() > SHOWN_CHARS_MAX;
-                write!(
-                    formatter,
-                    "{line:.SHOWN_CHARS_MAX$}{}",
-                    if is_cut { "…" } else { "" }
-                )
-            }
-        }
+        formatter.write_str(&self.text.replace(['\r', '\n'], " "))
     }
-}
-
-/// Returns a term without its unit, so that a program can parse a number.
-fn shown(term: &Token) -> String {
-    match term {
-        Token::Number { text, .. } | Token::Time(text) | Token::Word { text, .. } => text.clone(),
-        Token::Symbol(symbol) => symbol.to_string(),
-    }
-}
-
-fn are_same_terms(left: &[Token], right: &[Token]) -> bool {
-    let is_same = |pair: (&Token, &Token)| match pair {
-        (
-            Token::Number {
-                unit: Some(left), ..
-            },
-            Token::Number {
-                unit: Some(right), ..
-            },
-        ) if left != right => false,
-        (
-            Token::Number {
-                per: Some(left), ..
-            },
-            Token::Number {
-                per: Some(right), ..
-            },
-        ) if left != right => false,
-        (Token::Symbol(left), Token::Symbol(right)) => left == right,
-        (left, right) => left.key() == right.key(),
-    };
-    left.len() == right.len() && left.iter().zip(right).all(is_same)
 }
 
 /// Sorts the keys of objects, and writes `2.0` as `2`.
@@ -169,28 +118,19 @@ pub struct Group<Voter> {
     pub voters: Vec<Voter>,
 }
 
-/// Groups the answers that all agree with each other. The largest group comes first. Groups of one
-/// size keep the order of their first voters, so the caller must check for a tie.
+/// Groups equal answers. The largest group comes first. Groups of one size keep the order of their
+/// first voters, so the caller must check for a tie.
 pub fn tally<Voter>(votes: impl IntoIterator<Item = (Voter, FinalAnswer)>) -> Vec<Group<Voter>> {
-    let mut groups: Vec<(Group<Voter>, Vec<FinalAnswer>)> = Vec::new();
+    let mut groups: Vec<Group<Voter>> = Vec::new();
     for (voter, answer) in votes {
-        match groups
-            .iter_mut()
-            .find(|(_, answers)| answers.iter().all(|other| other.agrees_with(&answer)))
-        {
-            Some((group, answers)) => {
-                group.voters.push(voter);
-                answers.push(answer);
-            }
-            None => groups.push((
-                Group {
-                    answer: answer.clone(),
-                    voters: vec![voter],
-                },
-                vec![answer],
-            )),
+        match groups.iter_mut().find(|group| group.answer == answer) {
+            Some(group) => group.voters.push(voter),
+            None => groups.push(Group {
+                answer,
+                voters: vec![voter],
+            }),
         }
     }
-    groups.sort_by_key(|(group, _)| Reverse(group.voters.len()));
-    groups.into_iter().map(|(group, _)| group).collect()
+    groups.sort_by_key(|group| Reverse(group.voters.len()));
+    groups
 }

@@ -1,31 +1,29 @@
 //! Answer extraction: finds the final answer in a model's reply, so that differently worded replies
-//! can be compared.
+//! can be compared and graded.
 //!
-//! A [`Question`] has a form, such as a number or a choice, which says where a reply states its
-//! [`FinalAnswer`]. [`tally`] groups the answers that agree.
+//! A [`Question`] reads a reply's [`FinalAnswer`], and [`tally`] groups the equal ones. The reply
+//! must be without the model's thoughts.
 //!
 //! The two possible errors are not equally bad. A missed agreement costs one call to a stronger
-//! model, but a false one presents a guess as confirmed. So where a reply is ambiguous, the rules
-//! keep more of it, or find no answer.
+//! model, but a false one presents a guess as confirmed. So no rule interprets a sentence. A final
+//! answer is the first of these that a reply has:
 //!
-//! A reply is read by one of three rules: `values` for numbers, times and formulas, `choice` for
-//! multiple choice, and `words` for the rest. Each believes an answer that the reply marks, as in
-//! "The answer is 5". Otherwise it may ignore the steps before a conclusion, or the remarks after a
-//! sentence that repeats the question, and nothing else.
+//! 1. What it marks, as a whole (`marker`). Models are asked to, with [`MARK_INSTRUCTION`].
+//! 2. The whole reply, if it is JSON.
+//! 3. A number or an option's letter that is the last line, alone or after a short label.
+//! 4. The whole reply, if it is one line.
 //!
-//! The cue words are English. In other languages, only numbers, choices, JSON and equal wording
-//! agree.
+//! Two answers are equal if they differ only in their `spelling`.
 
-mod choice;
 mod final_answer;
+mod grade;
+mod marker;
 mod question;
-mod reader;
-mod reply;
+mod spelling;
 #[cfg(test)]
 mod tests;
-mod tokens;
-mod values;
-mod words;
 
-pub use final_answer::{FinalAnswer, Group, tally};
+pub use final_answer::{FinalAnswer, Fingerprint, Group, tally};
+pub use grade::{Basis, Grade};
+pub use marker::{MARK_INSTRUCTION, names_a_marker};
 pub use question::Question;

@@ -1,22 +1,25 @@
-//! A council: a cascade of models that escalates on disagreement.
+//! A council: several models that give one answer. It works in one of three [`Mode`]s.
 //!
 //! ```text
-//! the voters answer in parallel --> a quorum agrees ------------------------------> Agreed
-//!                               --> short answers differ --> the strongest answers --> Escalated
-//!                               --> the replies are texts --> the strongest merges --> Merged
+//! Single    the best model that answers ---------------------------------------------> Single
+//! Cascade   the voters answer in parallel --> a quorum agrees ------------------------> Agreed
+//!                                         --> otherwise the strongest answers --------> Escalated
+//! Thorough  the best answers --> the others follow, one by one, until two agree ------> Agreed
+//!                            --> it has no short answer --> three drafts --> a merge -> Merged
 //! ```
 //!
-//! If the strongest model fails, or there is no stronger one, the most votes win. Equal votes are a
-//! [`Outcome::Tied`].
+//! Without an agreement or a stronger model, the most votes win. Equal votes are a
+//! [`Outcome::Tied`]. [`choose`] picks the models and the mode from the results of a check.
 //!
 //! [`Council`] is the state machine. Its driver makes the calls that [`Council::poll`] asks for,
 //! and reports each end to [`Council::on_ended`]. No timer ends a vote, because a slow model may be
-//! healthy. Instead, the strongest model is asked as well (a hedged request), and whichever decides
-//! first wins.
+//! healthy. Instead, a cascade asks the strongest model as well (a hedged request), and whichever
+//! decides first wins.
 //!
 //! Source: Yue et al., "Large Language Model Cascades with Mixture of Thoughts Representations",
 //! arXiv:2310.03094.
 
+mod choice;
 mod prompt;
 #[cfg(test)]
 mod tests;
@@ -24,40 +27,47 @@ mod tests;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
+pub use self::choice::{Choice, Results, TrackRecord, choose, track_record};
 pub use self::prompt::{Role, merge_instruction};
 use crate::answer::{FinalAnswer, Group, tally};
 
 /// Number of samples that a single model gives in place of several voters.
-pub const SAMPLES: usize = 3;
+const SAMPLES: usize = 3;
+/// Number of replies that a merge reads: the best model's, and one for each role.
+pub const DRAFTS: usize = 1 + Role::ALL.len();
 /// The strongest model is asked once the voters have taken this many times as long as the first
 /// that answered.
 const HEDGE_FACTOR: u64 = 4;
 /// The earliest time for that, which allows a voter to load its model.
 const HEDGE_MIN_MS: u64 = 30_000;
-/// The time for that if no voter has answered, and the earliest time for a merge without the late
-/// drafts.
+/// The time for that if no voter has answered.
 const HEDGE_SILENT_MS: u64 = 300_000;
 
 /// The models of a council, by their indexes in the caller's list.
 #[derive(Clone, Debug)]
 pub struct Panel {
-    /// The cheaper models, the weakest first.
+    /// The other models, the weakest first.
     pub voters: Vec<usize>,
-    /// `None` if it is unavailable.
+    /// `None` if it is unavailable, or if nothing shows which model is the strongest.
     pub strongest: Option<usize>,
 }
 
-/// How much a question is worth, and what it asks for.
+impl Panel {
+    fn best_first(&self) -> impl Iterator<Item = usize> {
+        let voters = self.voters.iter().rev().copied();
+        self.strongest.into_iter().chain(voters)
+    }
+}
+
+/// How a council uses its models.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Mode {
-    /// The replies decide whether there is a vote or a merge.
-    Question,
-    /// The question asks for a text, so even replies that were cut off are merged.
-    OpenQuestion,
-    /// The drafts have roles, and are always merged.
+    /// One call. The other models are asked only if it fails.
+    Single,
+    /// Spares the strongest model where the voters agree.
+    Cascade,
+    /// Seeks a second opinion on the strongest model's answer.
     Thorough,
-    /// The model continues after a tool call. There is no message to which drafts could be added.
-    Continuation,
 }
 
 /// What one call is for.
@@ -65,9 +75,11 @@ pub enum Mode {
 #[serde(rename_all = "snake_case")]
 #[schemars(rename = "CouncilDuty")]
 pub enum Duty {
-    /// Answer the unchanged request.
+    /// Answer the unchanged request, as the only model.
+    Single,
+    /// Answer the request, and mark the answer.
     Vote,
-    /// Answer the request at random, as one of several samples of a model.
+    /// The same at random, as one of several samples of a model.
     Sample,
     /// Answer the request from one point of view.
     Draft(Role),
@@ -92,13 +104,15 @@ pub enum Ending {
 #[serde(rename_all = "snake_case")]
 #[schemars(rename = "CouncilOutcome")]
 pub enum Outcome {
+    /// One model gave this answer, and no other has confirmed or contradicted it.
+    Single,
     /// A quorum of the voters gave this answer.
     Agreed,
     /// The strongest model gave this answer, because the voters had not agreed.
     Escalated,
     /// The strongest model wrote this answer from the drafts.
     Merged,
-    /// No stronger model has answered, and this reply has the most votes, but no quorum.
+    /// Too few models agree. This is the reply of the strongest, or the one with the most votes.
     Unconfirmed,
     /// No stronger model has answered, and several answers have equal votes. There is no winner.
     Tied,
@@ -131,65 +145,48 @@ pub enum Action {
 
 #[derive(Debug)]
 struct Call {
+    model: usize,
     duty: Duty,
     /// `None` while it runs.
     ending: Option<Ending>,
 }
 
 impl Call {
+    const fn is_running(&self) -> bool {
+        self.ending.is_none()
+    }
+
     const fn has_text(&self) -> bool {
         matches!(
             self.ending,
             Some(Ending::Answered(_) | Ending::Inconclusive)
         )
     }
+
+    const fn has_short_answer(&self) -> bool {
+        matches!(&self.ending, Some(Ending::Answered(answer)) if !answer.is_whole_reply())
+    }
 }
 
 /// The state of one question. Times are milliseconds since its start.
 #[derive(Debug)]
 pub struct Council {
+    panel: Panel,
     mode: Mode,
-    strongest: Option<usize>,
-    /// The calls of the first round.
-    seats: Vec<(usize, Duty)>,
-    quorum: usize,
     calls: Vec<Call>,
     first_reply_ms: Option<u64>,
 }
 
 impl Council {
-    /// Returns a council that has made no call yet.
-    pub fn new(Panel { voters, strongest }: Panel, mode: Mode) -> Self {
-        let voters = if voters.is_empty() {
-            Vec::from_iter(strongest)
-        } else {
-            voters
-        };
-        let seats: Vec<_> = match voters.as_slice() {
-            _ if mode == Mode::Thorough => voters
-                .iter()
-                .rev()
-                .copied()
-                .cycle()
-                .zip(Role::ALL.map(Duty::Draft))
-                .collect(),
-            [only] => vec![(*only, Duty::Sample); SAMPLES],
-            _ => voters.iter().map(|model| (*model, Duty::Vote)).collect(),
-        };
-        // Samples of one model share its mistakes, so they overrule a stronger model only if all
-        // agree.
-        let needs_all =
-            voters.len() == 1 && strongest.is_some_and(|strongest| !voters.contains(&strongest));
-        let quorum = if needs_all {
-            seats.len()
-        } else {
-            seats.len() / 2 + 1
+    /// Returns a council that has made no call yet. One model alone is no cascade.
+    pub fn new(panel: Panel, mode: Mode) -> Self {
+        let mode = match mode {
+            Mode::Cascade if panel.best_first().count() < 2 => Mode::Single,
+            mode => mode,
         };
         Self {
+            panel,
             mode,
-            strongest,
-            seats,
-            quorum,
             calls: Vec::new(),
             first_reply_ms: None,
         }
@@ -207,190 +204,209 @@ impl Council {
 
     /// Returns the next action. A call counts as started once it has been returned.
     pub fn poll(&mut self, now_ms: u64) -> Action {
-        let action = self.next_action(now_ms);
-        if let Action::Call { duty, .. } = action {
-            self.calls.push(Call { duty, ending: None });
+        let action = match self.mode {
+            Mode::Single => self.next_of_single(),
+            Mode::Cascade => self.next_of_cascade(now_ms),
+            Mode::Thorough => self.next_of_thorough(),
+        };
+        if let Action::Call { model, duty } = action {
+            self.calls.push(Call {
+                model,
+                duty,
+                ending: None,
+            });
         }
         action
     }
 
-    /// Returns the answers of all calls, each with the calls that gave it. A merged text is no
-    /// vote.
+    /// Returns whether any text from this call will be the council's answer, so that it can be
+    /// passed on while it is written.
+    pub fn is_final(&self, call: usize) -> bool {
+        match self.calls.get(call).map(|call| call.duty) {
+            Some(Duty::Single | Duty::Merge) => true,
+            Some(Duty::Escalation) => !self.can_voters_agree(),
+            Some(Duty::Vote | Duty::Sample | Duty::Draft(_)) | None => false,
+        }
+    }
+
+    /// Returns whether another model is asked if this call fails.
+    pub fn has_stand_in(&self, call: usize) -> bool {
+        match self.calls.get(call).map(|call| call.duty) {
+            Some(Duty::Single) => call + 1 < self.panel.best_first().count(),
+            Some(Duty::Vote | Duty::Sample | Duty::Draft(_)) => true,
+            Some(Duty::Escalation | Duty::Merge) | None => false,
+        }
+    }
+
+    /// Returns the answers, each with the calls that gave it. Drafts and merges are no votes.
     pub fn votes(&self) -> Vec<Group<usize>> {
+        let calls = self.calls.iter().enumerate();
         tally(
-            self.calls
-                .iter()
-                .enumerate()
-                .filter_map(|(number, call)| match &call.ending {
-                    Some(Ending::Answered(answer)) if call.duty != Duty::Merge => {
-                        Some((number, answer.clone()))
-                    }
-                    _ => None,
-                }),
+            calls.filter_map(|(number, call)| match (&call.ending, call.duty) {
+                (_, Duty::Draft(_) | Duty::Merge) => None,
+                (Some(Ending::Answered(answer)), _) => Some((number, answer.clone())),
+                _ => None,
+            }),
         )
     }
 
-    /// Returns the calls of the first round that have a text.
+    /// Returns the calls that have a text.
     pub fn drafts(&self) -> Vec<usize> {
-        self.first_round()
-            .enumerate()
-            .filter(|(_, call)| call.has_text())
-            .map(|(number, _)| number)
+        (0..self.calls.len())
+            .filter(|call| self.calls[*call].has_text())
             .collect()
     }
 
-    fn first_round(&self) -> impl Iterator<Item = &Call> {
-        self.calls.iter().take(self.seats.len())
+    fn next_of_single(&self) -> Action {
+        if let Some(winner) = self.calls.iter().position(Call::has_text) {
+            return finish(Outcome::Single, winner);
+        }
+        if self.calls.iter().any(Call::is_running) {
+            return WAIT;
+        }
+        match self.panel.best_first().nth(self.calls.len()) {
+            Some(model) => call(model, Duty::Single),
+            None => self.finish_by_most_votes(),
+        }
     }
 
-    fn next_action(&self, now_ms: u64) -> Action {
-        if let Some(&(model, duty)) = self.seats.get(self.calls.len()) {
-            return Action::Call { model, duty };
+    fn next_of_cascade(&self, now_ms: u64) -> Action {
+        let (seats, quorum) = self.seats_and_quorum();
+        if self.calls.len() < seats {
+            return match self.panel.voters.as_slice() {
+                [only] => call(*only, Duty::Sample),
+                voters => call(voters[self.calls.len()], Duty::Vote),
+            };
         }
-        let finish = |outcome, winner| {
-            Action::Finish(Verdict {
-                outcome,
-                winner: Some(winner),
-            })
-        };
-        let review = self
-            .calls
-            .iter()
-            .enumerate()
-            .skip(self.seats.len())
-            .next_back();
-        match review {
-            Some((
-                number,
-                Call {
-                    duty: Duty::Merge,
-                    ending: Some(Ending::Answered(_) | Ending::Inconclusive),
-                },
-            )) => {
-                return finish(Outcome::Merged, number);
-            }
-            Some((
-                number,
-                Call {
-                    ending: Some(Ending::Answered(_)),
-                    ..
-                },
-            )) => {
-                return finish(Outcome::Escalated, number);
-            }
-            _ => {}
+
+        let escalation = self.calls.get(seats);
+        if escalation.is_some_and(Call::has_text) {
+            return finish(Outcome::Escalated, seats);
         }
 
         // The voters can decide until the strongest model has replied. The strongest of those who
         // agree speaks.
-        let votes = self.votes();
-        let leaders = votes.first().map_or(&[][..], |group| &group.voters);
-        if let Some(winner) = leaders
-            .last()
-            .filter(|_| leaders.len() >= self.quorum && self.mode != Mode::Thorough)
+        if let Some(leaders) = self.votes().first()
+            && leaders.voters.len() >= quorum
+            && let Some(winner) = leaders.voters.last()
         {
             return finish(Outcome::Agreed, *winner);
         }
 
-        // Wait for the voters while they can still agree, or while their drafts are needed, unless
-        // they are late.
-        let running = self
-            .first_round()
-            .filter(|call| call.ending.is_none())
-            .count();
-        let is_merge = self.is_merge();
-        let are_voters_needed = running > 0 && (is_merge || leaders.len() + running >= self.quorum);
-        let hedge_ms = match self.first_reply_ms {
-            Some(first_ms) => first_ms.saturating_mul(HEDGE_FACTOR).max(if is_merge {
-                HEDGE_SILENT_MS
-            } else {
-                HEDGE_MIN_MS
-            }),
-            None => HEDGE_SILENT_MS,
-        };
-        // A model can merge its own samples, but one more sample does not outweigh them.
-        let is_stronger = |model: usize| self.seats.iter().all(|(voter, _)| *voter != model);
-        match (review, self.strongest) {
-            (None, Some(_)) if are_voters_needed && now_ms < hedge_ms => Action::Wait {
-                until_ms: Some(hedge_ms),
-            },
-            (None, Some(model)) if is_merge && !self.drafts().is_empty() => Action::Call {
-                model,
-                duty: Duty::Merge,
-            },
-            // A merge can fail because the drafts do not fit in the context, although the question
-            // does.
-            (
-                None
-                | Some((
-                    _,
-                    Call {
-                        duty: Duty::Merge,
-                        ending: Some(_),
-                    },
-                )),
-                Some(model),
-            ) if is_stronger(model) => Action::Call {
-                model,
-                duty: Duty::Escalation,
-            },
-            _ if self.calls.iter().any(|call| call.ending.is_none()) => {
-                Action::Wait { until_ms: None }
-            }
-            _ => Action::Finish(self.verdict_without_quorum(&votes)),
-        }
-    }
-
-    /// Returns whether the replies are drafts to merge, and not votes.
-    fn is_merge(&self) -> bool {
-        let mut answers = self.first_round().filter_map(|call| match &call.ending {
-            Some(Ending::Answered(answer)) => Some(answer),
-            _ => None,
-        });
-        match self.mode {
-            Mode::Thorough => true,
-            Mode::Continuation => false,
-            Mode::OpenQuestion => answers.all(FinalAnswer::is_whole_text),
-            Mode::Question => {
-                answers.next().is_some_and(FinalAnswer::is_whole_text)
-                    && answers.all(FinalAnswer::is_whole_text)
-            }
-        }
-    }
-
-    fn verdict_without_quorum(&self, votes: &[Group<usize>]) -> Verdict {
-        // Different texts need not contradict each other, so only short answers can tie.
-        let mut short = votes.iter().filter(|group| !group.answer.is_whole_text());
-        let leaders = short.next();
-        // The strongest model may have answered in words that the rules cannot read, so only
-        // several votes overrule it.
-        let escalation = self
-            .calls
-            .iter()
-            .position(|call| call.duty == Duty::Escalation && call.has_text());
-        if escalation.is_some() && leaders.is_none_or(|group| group.voters.len() < 2) {
-            return Verdict {
-                outcome: Outcome::Escalated,
-                winner: escalation,
+        if let (None, Some(strongest)) = (escalation, self.panel.strongest) {
+            let hedge_ms = match self.first_reply_ms {
+                Some(first_ms) => first_ms.saturating_mul(HEDGE_FACTOR).max(HEDGE_MIN_MS),
+                None => HEDGE_SILENT_MS,
             };
-        }
-        let winner = match (leaders, short.next()) {
-            (Some(first), Some(second)) if first.voters.len() == second.voters.len() => {
-                return Verdict {
-                    outcome: Outcome::Tied,
-                    winner: None,
+            if self.can_voters_agree() && now_ms < hedge_ms {
+                return Action::Wait {
+                    until_ms: Some(hedge_ms),
                 };
             }
-            (Some(first), _) => first.voters.last().copied(),
-            (None, _) => self.calls.iter().rposition(Call::has_text),
-        };
-        Verdict {
-            outcome: if winner.is_some() {
-                Outcome::Unconfirmed
-            } else {
-                Outcome::Failed
-            },
-            winner,
+            return call(strongest, Duty::Escalation);
+        }
+
+        if self.calls.iter().any(Call::is_running) {
+            return WAIT;
+        }
+        self.finish_by_most_votes()
+    }
+
+    /// Returns the number of a cascade's votes, and how many of them must agree.
+    const fn seats_and_quorum(&self) -> (usize, usize) {
+        match self.panel.voters.len() {
+            // Samples of one model share its mistakes, so all must agree.
+            1 => (SAMPLES, SAMPLES),
+            voters => (voters, voters / 2 + 1),
         }
     }
+
+    fn can_voters_agree(&self) -> bool {
+        let (seats, quorum) = self.seats_and_quorum();
+        let voters = self.calls.iter().take(seats);
+        let running = voters.filter(|call| call.is_running()).count();
+        let most_votes = self.votes().first().map_or(0, |group| group.voters.len());
+        most_votes + running >= quorum
+    }
+
+    fn next_of_thorough(&self) -> Action {
+        let best = self.calls.iter().position(Call::has_text);
+        if let Some(best) = best
+            && !self.calls[best].has_short_answer()
+        {
+            return self.next_of_merge(best);
+        }
+        if self.calls.iter().any(Call::is_running) {
+            return WAIT;
+        }
+
+        if let Some(leaders) = self.votes().first()
+            && let [winner, _, ..] = leaders.voters[..]
+        {
+            return finish(Outcome::Agreed, winner);
+        }
+
+        let models: Vec<usize> = self.panel.best_first().collect();
+        let asked = self.calls.len();
+        match (models.as_slice(), best) {
+            ([only], _) if asked < SAMPLES => call(*only, Duty::Sample),
+            _ if asked < models.len() => call(models[asked], Duty::Vote),
+            ([_, _, ..], Some(0)) if self.panel.strongest.is_some() => {
+                finish(Outcome::Unconfirmed, 0)
+            }
+            _ => self.finish_by_most_votes(),
+        }
+    }
+
+    /// Texts cannot be compared. So the model of the call `best` merges its own with three drafts.
+    fn next_of_merge(&self, best: usize) -> Action {
+        let merger = self.calls[best].model;
+        let drafted = self.calls.len() - best - 1;
+        if let Some(role) = Role::ALL.get(drafted) {
+            let weaker: Vec<usize> = self.panel.best_first().skip(best + 1).collect();
+            let drafter = weaker.iter().cycle().nth(drafted).unwrap_or(&merger);
+            return call(*drafter, Duty::Draft(*role));
+        }
+        if self.calls.iter().any(Call::is_running) {
+            return WAIT;
+        }
+
+        let has_draft = self.drafts().len() > 1;
+        match self.calls.get(best + DRAFTS) {
+            None if has_draft => call(merger, Duty::Merge),
+            Some(merge) if merge.has_text() => finish(Outcome::Merged, best + DRAFTS),
+            // A merge can fail because the drafts do not fit in the context.
+            _ => finish(Outcome::Unconfirmed, best),
+        }
+    }
+
+    fn finish_by_most_votes(&self) -> Action {
+        // Different texts need not contradict each other, so only short answers can tie.
+        let mut votes = self.votes();
+        votes.retain(|group| !group.answer.is_whole_reply());
+        let (outcome, winner) = match votes.as_slice() {
+            [first, second, ..] if first.voters.len() == second.voters.len() => {
+                (Outcome::Tied, None)
+            }
+            [first, ..] => (Outcome::Unconfirmed, first.voters.last().copied()),
+            [] => match self.calls.iter().rposition(Call::has_text) {
+                Some(last) => (Outcome::Unconfirmed, Some(last)),
+                None => (Outcome::Failed, None),
+            },
+        };
+        Action::Finish(Verdict { outcome, winner })
+    }
+}
+
+const WAIT: Action = Action::Wait { until_ms: None };
+
+const fn call(model: usize, duty: Duty) -> Action {
+    Action::Call { model, duty }
+}
+
+const fn finish(outcome: Outcome, winner: usize) -> Action {
+    Action::Finish(Verdict {
+        outcome,
+        winner: Some(winner),
+    })
 }

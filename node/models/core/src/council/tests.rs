@@ -15,6 +15,8 @@ struct Run {
     verdict: Verdict,
     ended_ms: u64,
     calls: Vec<(usize, Duty)>,
+    /// The calls that were final when they started.
+    streamed: Vec<usize>,
 }
 
 /// Runs a council in virtual time. Its calls follow `scripts` in order.
@@ -27,12 +29,16 @@ fn run(voters: usize, strongest: Option<usize>, mode: Mode, scripts: &[Script]) 
         mode,
     );
     let mut calls = Vec::new();
+    let mut streamed = Vec::new();
     let mut running: Vec<(u64, usize)> = Vec::new();
     let mut now_ms = 0;
     loop {
         match council.poll(now_ms) {
             Action::Call { model, duty } => {
                 running.push((now_ms + scripts[calls.len()].0, calls.len()));
+                if council.is_final(calls.len()) {
+                    streamed.push(calls.len());
+                }
                 calls.push((model, duty));
             }
             Action::Finish(verdict) => {
@@ -40,6 +46,7 @@ fn run(voters: usize, strongest: Option<usize>, mode: Mode, scripts: &[Script]) 
                     verdict,
                     ended_ms: now_ms,
                     calls,
+                    streamed,
                 };
             }
             Action::Wait { until_ms } => {
@@ -59,12 +66,7 @@ fn ending(reply: char) -> Ending {
     match reply {
         '!' => Ending::Failed,
         '?' => Ending::Inconclusive,
-        '0'..='9' => Ending::Answered(
-            Question::new("How many?")
-                .final_answer(&reply.to_string())
-                .unwrap(),
-        ),
-        _ => Ending::Answered(FinalAnswer::of_text(&reply.to_string())),
+        _ => Ending::Answered(Question::new("").final_answer(&reply.to_string()).unwrap()),
     }
 }
 
@@ -82,7 +84,7 @@ fn quorum_does_not_wait_for_the_other_voters() {
     let run = run(
         3,
         Some(STRONGEST),
-        Mode::Question,
+        Mode::Cascade,
         &[(2, '5'), (9_000, '6'), (3, '5')],
     );
     assert_ends(&run, Outcome::Agreed, Some(2), 3);
@@ -94,7 +96,7 @@ fn strongest_is_asked_as_soon_as_no_quorum_is_possible() {
     let run = run(
         2,
         Some(STRONGEST),
-        Mode::Question,
+        Mode::Cascade,
         &[(1, '!'), (9_000, '6'), (5, '7')],
     );
     assert_ends(&run, Outcome::Escalated, Some(2), 6);
@@ -106,21 +108,21 @@ fn late_voter_is_hedged_but_can_still_decide() {
     let stalled = run(
         2,
         Some(STRONGEST),
-        Mode::Question,
+        Mode::Cascade,
         &[(10_000, '5'), (u64::MAX, '5'), (1, '5')],
     );
     assert_ends(&stalled, Outcome::Escalated, Some(2), 40_001);
     let slow = run(
         2,
         Some(STRONGEST),
-        Mode::Question,
+        Mode::Cascade,
         &[(1, '5'), (31_000, '5'), (60_000, '7')],
     );
     assert_ends(&slow, Outcome::Agreed, Some(1), 31_000);
     let equally_slow = run(
         2,
         Some(STRONGEST),
-        Mode::Question,
+        Mode::Cascade,
         &[(100_000, '5'), (200_000, '5')],
     );
     assert_ends(&equally_slow, Outcome::Agreed, Some(1), 200_000);
@@ -132,7 +134,7 @@ fn equal_votes_without_the_strongest_are_a_tie() {
         &run(
             2,
             Some(STRONGEST),
-            Mode::Question,
+            Mode::Cascade,
             &[(1, '5'), (1, '6'), (1, '!')],
         ),
         Outcome::Tied,
@@ -140,13 +142,13 @@ fn equal_votes_without_the_strongest_are_a_tie() {
         2,
     );
     assert_ends(
-        &run(2, None, Mode::Question, &[(1, '5'), (1, '6')]),
+        &run(2, None, Mode::Cascade, &[(1, '5'), (1, '6')]),
         Outcome::Tied,
         None,
         1,
     );
     assert_ends(
-        &run(2, None, Mode::Question, &[(1, '5'), (1, '?')]),
+        &run(2, None, Mode::Cascade, &[(1, '5'), (1, '?')]),
         Outcome::Unconfirmed,
         Some(0),
         1,
@@ -155,87 +157,54 @@ fn equal_votes_without_the_strongest_are_a_tie() {
         &run(
             0,
             Some(STRONGEST),
-            Mode::Question,
+            Mode::Thorough,
             &[(1, '5'), (1, '6'), (1, '7')],
         ),
         Outcome::Tied,
         None,
-        1,
-    );
-}
-
-#[test]
-fn strongest_without_a_final_answer_overrules_only_single_votes() {
-    let split = run(
-        2,
-        Some(STRONGEST),
-        Mode::Question,
-        &[(1, '5'), (1, '6'), (1, '?')],
-    );
-    assert_ends(&split, Outcome::Escalated, Some(2), 2);
-    let scripts = [(1, '5'), (1, '5'), (1, '6'), (1, '?')];
-    assert_ends(
-        &run(1, Some(STRONGEST), Mode::Question, &scripts),
-        Outcome::Unconfirmed,
-        Some(1),
-        2,
+        3,
     );
 }
 
 #[test]
 fn samples_of_a_weak_model_must_all_agree() {
     let scripts = [(1, '5'), (1, '5'), (2, '6'), (1, '7')];
-    assert_ends(
-        &run(1, Some(STRONGEST), Mode::Question, &scripts),
-        Outcome::Escalated,
-        Some(3),
-        3,
-    );
-    assert_ends(
-        &run(0, Some(STRONGEST), Mode::Question, &scripts),
-        Outcome::Agreed,
-        Some(1),
-        1,
-    );
+    let run = run(1, Some(STRONGEST), Mode::Cascade, &scripts);
+    assert_ends(&run, Outcome::Escalated, Some(3), 3);
 }
 
 #[test]
-fn texts_are_merged_and_a_failed_merge_escalates() {
-    let merged = run(
-        2,
-        Some(STRONGEST),
-        Mode::Question,
-        &[(1, 'a'), (2, 'b'), (1, 'c')],
-    );
-    assert_ends(&merged, Outcome::Merged, Some(2), 3);
-    let too_long = run(
-        2,
-        Some(STRONGEST),
-        Mode::OpenQuestion,
-        &[(1, '?'), (2, '?'), (1, '!'), (1, 'c')],
-    );
-    assert_ends(&too_long, Outcome::Escalated, Some(3), 4);
-    let after_tool = run(
-        2,
-        Some(STRONGEST),
-        Mode::Continuation,
-        &[(1, 'a'), (2, 'b'), (1, 'c')],
-    );
-    assert_ends(&after_tool, Outcome::Escalated, Some(2), 3);
+fn one_model_gets_one_call_and_another_stands_in_if_it_fails() {
+    let alone = run(0, Some(STRONGEST), Mode::Cascade, &[(1, '?')]);
+    assert_eq!(alone.calls, [(STRONGEST, Duty::Single)]);
+
+    let failed = run(2, Some(STRONGEST), Mode::Single, &[(1, '!'), (1, '5')]);
+    assert_ends(&failed, Outcome::Single, Some(1), 2);
+    assert_eq!(failed.calls[1], (1, Duty::Single));
 }
 
 #[test]
-fn thorough_council_merges_three_roles_even_if_they_agree() {
-    let run = run(
-        2,
-        Some(STRONGEST),
-        Mode::Thorough,
-        &[(1, '5'), (1, '5'), (100_000, '5'), (1, '5')],
+fn thorough_council_asks_the_best_first_until_two_agree() {
+    let scripts = [(1, '5'), (1, '6'), (1, '6'), (1, '5')];
+    let overruled = run(3, Some(STRONGEST), Mode::Thorough, &scripts);
+    assert_ends(&overruled, Outcome::Agreed, Some(1), 3);
+    assert_eq!(
+        overruled.calls,
+        [STRONGEST, 2, 1].map(|model| (model, Duty::Vote))
     );
-    assert_ends(&run, Outcome::Merged, Some(3), 100_001);
+
+    let differing = run(1, Some(STRONGEST), Mode::Thorough, &scripts);
+    assert_ends(&differing, Outcome::Unconfirmed, Some(0), 2);
+}
+
+#[test]
+fn thorough_council_merges_texts_from_three_roles() {
+    let mut scripts = [(1, '?'), (1, '?'), (1, '!'), (100_000, '?'), (1, '?')];
+    let merged = run(2, Some(STRONGEST), Mode::Thorough, &scripts);
+    assert_ends(&merged, Outcome::Merged, Some(4), 100_002);
     let [architect, implementer, critic] = Role::ALL.map(Duty::Draft);
     assert_eq!(
-        run.calls,
+        merged.calls[1..],
         [
             (1, architect),
             (0, implementer),
@@ -243,6 +212,10 @@ fn thorough_council_merges_three_roles_even_if_they_agree() {
             (STRONGEST, Duty::Merge)
         ]
     );
+
+    scripts[4].1 = '!';
+    let too_long = run(2, Some(STRONGEST), Mode::Thorough, &scripts);
+    assert_ends(&too_long, Outcome::Unconfirmed, Some(0), 100_002);
 }
 
 #[test]
@@ -267,19 +240,24 @@ proptest! {
     fn verdict_is_true_to_the_replies(
         voters in 0..6_usize,
         strongest in prop::option::of(Just(STRONGEST)),
-        mode in prop::sample::select(vec![Mode::Question, Mode::OpenQuestion, Mode::Thorough, Mode::Continuation]),
-        scripts in prop::collection::vec((1..400_000_u64, prop::sample::select(vec!['1', '2', '3', 'a', 'b', '?', '!'])), 7),
+        mode in prop::sample::select(vec![Mode::Single, Mode::Cascade, Mode::Thorough]),
+        scripts in prop::collection::vec((1..400_000_u64, prop::sample::select(vec!['1', '2', '3', 'a', 'b', '?', '!'])), 10),
     ) {
-        let Run { verdict, calls, .. } = run(voters, strongest, mode, &scripts);
+        let Run { verdict, calls, streamed, .. } = run(voters, strongest, mode, &scripts);
         let replies: Vec<char> = scripts.iter().take(calls.len()).map(|(_, reply)| *reply).collect();
         let count = |reply: char| replies.iter().filter(|it| **it == reply).count();
         let most_votes = "123".chars().map(count).max().unwrap();
         prop_assert_eq!(verdict.outcome == Outcome::Failed, count('!') == replies.len());
         prop_assert!(verdict.winner.is_none_or(|winner| replies[winner] != '!'));
+        for call in streamed.into_iter().filter(|call| replies[*call] != '!') {
+            prop_assert_eq!(verdict.winner, Some(call), "a streamed reply was overruled");
+        }
         match verdict.outcome {
             Outcome::Agreed => prop_assert!(count(replies[verdict.winner.unwrap()]) >= 2),
             Outcome::Tied => prop_assert!("123".chars().filter(|reply| count(*reply) == most_votes).count() >= 2),
-            Outcome::Escalated | Outcome::Merged => prop_assert_eq!(calls[verdict.winner.unwrap()].0, STRONGEST),
+            Outcome::Escalated => prop_assert_eq!(calls[verdict.winner.unwrap()].0, STRONGEST),
+            Outcome::Merged => prop_assert_eq!(calls[verdict.winner.unwrap()].1, Duty::Merge),
+            Outcome::Single => prop_assert_eq!(count('!') + 1, replies.len()),
             Outcome::Unconfirmed | Outcome::Failed => {}
         }
     }

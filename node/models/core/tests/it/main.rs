@@ -52,13 +52,12 @@ fn council_matches_the_strong_model_with_fewer_calls_to_it() {
     let mut escalated = 0;
     for record in &records {
         let question = Question::new(&record.question);
-        assert!(!question.is_open(), "{}", record.question);
         let mut council = Council::new(
             Panel {
                 voters: vec![0, 1],
                 strongest: Some(2),
             },
-            Mode::Question,
+            Mode::Cascade,
         );
         let mut called = Vec::new();
         let verdict = loop {
@@ -76,7 +75,6 @@ fn council_matches_the_strong_model_with_fewer_calls_to_it() {
                 Action::Wait { .. } => unreachable!("every call has ended"),
             }
         };
-        assert_ne!(verdict.outcome, Outcome::Merged, "{}", record.question);
         right += usize::from(is_right(record, called[verdict.winner.unwrap()]));
         escalated += usize::from(verdict.outcome == Outcome::Escalated);
     }
@@ -105,7 +103,11 @@ mod extended {
             let question = Question::new(&record.question);
             for (model, reply) in &record.responses {
                 replies += 1;
-                if question.is_answered_by(reply, &record.answer) != is_right(&record, model) {
+                if question
+                    .grade(reply, std::slice::from_ref(&record.answer))
+                    .is_right
+                    != is_right(&record, model)
+                {
                     missed.push(format!(
                         "{} in {:?}",
                         record.answer,

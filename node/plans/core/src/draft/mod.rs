@@ -131,12 +131,9 @@ impl Drafter {
         })
     }
 
-    /// Takes the content of the model's answer.
+    /// Takes the model's answer, without its thoughts.
     pub fn on_reply(&mut self, content: &str) -> Next {
-        let content = content
-            .split_once("</think>")
-            .map_or(content, |(_, rest)| rest)
-            .trim();
+        let content = content.trim();
         self.reply = format!("{content:.2000}");
         self.read(content)
             .unwrap_or_else(|error| self.on_errors(&[error.to_string()]))

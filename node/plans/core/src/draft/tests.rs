@@ -230,7 +230,7 @@ fn repairs_and_questions_are_bounded() {
     }
     for _ in 0..QUESTIONS_MAX {
         assert_eq!(
-            drafter.on_reply("<think>{}</think>```json\n{\"question\":\"Why?\"}\n```"),
+            drafter.on_reply("```json\n{\"question\":\"Why?\"}\n```"),
             Next::Ask("Why?".into())
         );
         drafter.on_answer("Because.");

@@ -97,10 +97,9 @@ pub(super) struct Council {
     /// The complete prompt. The models receive no other context.
     question: String,
     /// A council of named models with the strongest last, such as `council:small,medium,large`.
-    /// Defaults to `council`, which has the three best models.
+    /// Defaults to `council`, whose models the node chooses.
     model: Option<String>,
-    /// Let the models write drafts, and the strongest merge them. Use this for a question without a
-    /// short answer.
+    /// Ask the best models until two agree. For a text, such as a review, merge several drafts.
     thorough: Option<bool>,
 }
 

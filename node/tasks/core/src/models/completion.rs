@@ -17,6 +17,7 @@ pub struct Completion {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Choice {
     index: u64,
+    /// As the server has sent it. See [`Self::answer`].
     pub text: String,
     pub reasoning: String,
     pub tool_calls: Vec<ToolCall>,
@@ -37,11 +38,13 @@ pub struct ToolCall {
 /// Limit on the choices of an answer and the tool calls of a choice that are kept apart. Any more
 /// join the last.
 const ITEMS_MAX: usize = 128;
+const THOUGHTS_START: &str = "<think>";
+const THOUGHTS_END: &str = "</think>";
 
 impl Completion {
-    /// Returns the text of the first choice.
+    /// Returns the text of the first choice, without the model's thoughts.
     pub fn text(&self) -> &str {
-        self.choices.first().map_or("", |choice| &choice.text)
+        self.choices.first().map_or("", Choice::answer)
     }
 
     /// Returns whether every choice has ended.
@@ -97,6 +100,30 @@ impl Completion {
 }
 
 impl Choice {
+    /// Returns the end of the text that follows the model's thoughts. Many servers leave those in
+    /// the text. It is empty while the model thinks.
+    pub fn answer(&self) -> &str {
+        let text = self.text.trim_start();
+        if let Some(thoughts) = text.strip_prefix(THOUGHTS_START) {
+            let answer = thoughts.split_once(THOUGHTS_END);
+            return answer.map_or("", |(_, answer)| answer.trim_start());
+        }
+        if self.finish_reason.is_none() && THOUGHTS_START.starts_with(text) {
+            return "";
+        }
+
+        // Some chat templates put the opening tag in the prompt. A reply that explains the tags has
+        // both.
+        match text.split_once(THOUGHTS_END) {
+            Some((thoughts, answer))
+                if thoughts.ends_with('\n') && !thoughts.contains(THOUGHTS_START) =>
+            {
+                answer.trim_start()
+            }
+            _ => &self.text,
+        }
+    }
+
     fn read_message(&mut self, message: &Value, finish_reason: Option<&str>) {
         self.text += text(message, "content");
         self.text
@@ -196,6 +223,21 @@ mod tests {
             completion.read(&part.clone().into());
         }
         completion
+    }
+
+    #[test]
+    fn text_has_no_thoughts() {
+        for (content, expected) in [
+            ("<think>Maybe 69?</think>\n540", "540"),
+            ("Maybe 69?\n</think>\n\n540", "540"),
+            ("<think>Maybe 69", ""),
+            ("<th", ""),
+            ("It ends with </think>.", "It ends with </think>."),
+            ("As in\n<think>\n</think>\n", "As in\n<think>\n</think>\n"),
+        ] {
+            let chunk = json!({ "choices": [{ "delta": { "content": content } }] });
+            assert_eq!(read(&[chunk]).text(), expected);
+        }
     }
 
     #[test]
