@@ -13,12 +13,11 @@ use std::path::PathBuf;
 
 use anyhow::{Result, bail};
 use clap::{Args, Subcommand};
-use mesh30k_api::accounts::AccountRow;
+use mesh30k_api::accounts::{AccountFunds, AccountRow};
 use mesh30k_api::routes;
 use mesh30k_api::transactions::TransactionRow;
 use mesh30k_ledger::operation::{Operation, Transfer};
 use mesh30k_ledger::parameters::Parameter;
-use mesh30k_ledger::query::Funds;
 use mesh30k_ledger::state_fee::ACCOUNT_BYTES;
 use mesh30k_ledger::types::{TxId, Uftns};
 use serde::Serialize;
@@ -176,7 +175,7 @@ struct Balance<'a> {
     #[serde(flatten)]
     row: &'a AccountRow,
     #[serde(flatten)]
-    funds: Funds,
+    funds: AccountFunds,
 }
 
 fn balance(session: &Session, account: &str) -> Result<Output> {
@@ -190,6 +189,9 @@ fn balance(session: &Session, account: &str) -> Result<Output> {
         "{}  {}  (final, block {})",
         row.account, row.balance_uftns, row.height
     ));
+
+    let tabs = funds.tabs.unwrap_or_default();
+    let funds = funds.on_ledger;
     for (amount, what) in [
         (row.staked_uftns, "staked"),
         (funds.escrows_uftns, "locked in escrows"),
@@ -207,11 +209,21 @@ fn balance(session: &Session, account: &str) -> Result<Output> {
             "of dividends, to be paid with its next transaction",
         ),
         (row.grant_uftns, "of a starter grant, for fees only"),
+        (tabs.receivable_uftns, "that requesters owe it as a host"),
     ] {
         if !amount.is_zero() {
             out.line(format!("and {amount} {what}"));
         }
     }
+    for (amount, what) in [
+        (tabs.tasks_uftns, "the results of tasks"),
+        (tabs.models_uftns, "model calls"),
+    ] {
+        if !amount.is_zero() {
+            out.line(format!("owes hosts {amount} for {what}"));
+        }
+    }
+
     if funds.is_partial {
         out.note("The ledger has too many open payments to search, so more may be locked or owed.");
     }

@@ -3,7 +3,8 @@
 use mesh30k_ledger::key_policy::KeyPolicy;
 use mesh30k_ledger::keys::PublicKey;
 use mesh30k_ledger::movement::Reason;
-use mesh30k_ledger::types::{AccountId, Height, Uftns};
+use mesh30k_ledger::query::Funds;
+use mesh30k_ledger::types::{AccountId, Height, NodeId, Uftns};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
@@ -11,6 +12,27 @@ use crate::transactions::TransactionRow;
 
 /// Maximum `limit` of a page of an account's history.
 pub const HISTORY_LIMIT_MAX: usize = 200;
+
+/// Response of `GET /v1/accounts/{id}/funds`.
+#[derive(Clone, Copy, Debug, Serialize, Deserialize, JsonSchema)]
+pub struct AccountFunds {
+    #[serde(flatten)]
+    pub on_ledger: Funds,
+    /// Absent until the node has joined.
+    pub tabs: Option<OpenTabs>,
+}
+
+/// An account's work that is delivered but not paid yet. The ledger does not know it, so it covers
+/// only the tasks and model calls that the answering node has requested or hosted.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct OpenTabs {
+    /// What the account owes for the results of tasks, with the expected charges.
+    pub tasks_uftns: Uftns,
+    /// What the account owes for the tokens of model calls, without the charges.
+    pub models_uftns: Uftns,
+    /// What requesters owe the account as a host. Some of it may never be paid.
+    pub receivable_uftns: Uftns,
+}
 
 /// Response of `GET /v1/accounts/{id}`.
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
@@ -99,4 +121,16 @@ pub struct HistoryTransaction {
     pub to: Option<AccountId>,
     /// The memo of a single transfer. Otherwise empty.
     pub memo: String,
+    /// What an escrow release pays for.
+    pub work: Option<ReleasedWork>,
+}
+
+/// The work that one receipt stands for.
+#[derive(Clone, Copy, Debug, Serialize, Deserialize, JsonSchema)]
+pub struct ReleasedWork {
+    pub host: NodeId,
+    /// The number of runs. A receipt for a model's tokens says 1, however many calls it covers.
+    pub runs: u32,
+    /// The tokens of a model or an agent. 0 for a program.
+    pub tokens: u64,
 }

@@ -2,7 +2,9 @@
 
 use axum::Json;
 use axum::extract::State;
-use mesh30k_api::accounts::{AccountRow, HISTORY_LIMIT_MAX, HistoryPage, HistoryQuery, KeysAnswer};
+use mesh30k_api::accounts::{
+    AccountFunds, AccountRow, HISTORY_LIMIT_MAX, HistoryPage, HistoryQuery, KeysAnswer, OpenTabs,
+};
 use mesh30k_api::blocks::{BlockName, BlockRow};
 use mesh30k_api::transactions::{BatchAnswer, BatchBody, HexBody, RefusedRow, TransactionRow};
 use mesh30k_api::wait::Wait;
@@ -13,11 +15,11 @@ use mesh30k_consensus::storage::StoreError;
 use mesh30k_ledger::block::MAX_TRANSACTIONS;
 use mesh30k_ledger::codec::{decode, encode};
 use mesh30k_ledger::genesis::Genesis;
-use mesh30k_ledger::query::{self, Funds};
+use mesh30k_ledger::query;
 use mesh30k_ledger::receipt::Receipt;
 use mesh30k_ledger::rejection::HOW_TO_GET_FUNDS;
 use mesh30k_ledger::transaction::SignedTransaction;
-use mesh30k_ledger::types::{AccountId, Hash, Height, TxId};
+use mesh30k_ledger::types::{AccountId, Hash, Height, TxId, Uftns};
 use mesh30k_membership::mesh::FreezeError;
 use mesh30k_tasks::gate;
 
@@ -26,7 +28,7 @@ use super::problem::{ApiError, sentence};
 use super::routes::Submitted;
 use super::rows::{history_row, transaction_row};
 use super::shares::Share;
-use super::state::ApiState;
+use super::state::{ApiState, Member};
 
 /// Default number of history rows.
 const HISTORY_ROWS: usize = 20;
@@ -275,11 +277,31 @@ fn no_account(id: &AccountId, height: Height) -> ApiError {
 pub(super) async fn funds(
     State(state): State<ApiState>,
     Segment(id): Segment<AccountId>,
-) -> Result<Json<Funds>, ApiError> {
+) -> Result<Json<AccountFunds>, ApiError> {
     let store = state.ledger().reader().store().clone();
     // A consistent view would let any client delay the next block for as long as the search takes.
-    let funds = blocking(move || query::funds(&store, &id, FUNDS_RECORDS_MAX)).await?;
-    Ok(Json(funds.map_err(|error| ApiError::internal(&error))?))
+    let on_ledger = blocking(move || query::funds(&store, &id, FUNDS_RECORDS_MAX)).await?;
+    let on_ledger = on_ledger.map_err(|error| ApiError::internal(&error))?;
+
+    let tabs = blocking(move || state.member().ok().map(|member| open_tabs(member, id))).await?;
+    Ok(Json(AccountFunds { on_ledger, tabs }))
+}
+
+fn open_tabs(member: &Member, account: AccountId) -> OpenTabs {
+    // Any key can pay for a task, but only the node's account pays for models and earns as a host.
+    let mut tabs = OpenTabs {
+        tasks_uftns: member.tasks.owed_by(account),
+        ..OpenTabs::default()
+    };
+    if account == member.tasks.account() {
+        let debts = member.tasks.hosted().debts;
+        tabs.models_uftns = member.gateway.models().owed();
+        tabs.receivable_uftns = debts
+            .into_iter()
+            .map(|(_, owed)| owed)
+            .fold(Uftns::ZERO, Uftns::saturating_add);
+    }
+    tabs
 }
 
 pub(super) async fn history(

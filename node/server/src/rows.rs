@@ -1,6 +1,6 @@
 //! Converts transaction statuses and the history of accounts to API rows.
 
-use mesh30k_api::accounts::{HistoryRow, HistoryTransaction};
+use mesh30k_api::accounts::{HistoryRow, HistoryTransaction, ReleasedWork};
 use mesh30k_api::transactions::TransactionRow;
 use mesh30k_chain::{AccountHistoryRow, TxStatus};
 use mesh30k_ledger::operation::Operation;
@@ -66,7 +66,20 @@ fn history_transaction(
         operation: signed.tx.op.name().to_owned(),
         to,
         memo,
+        work: released_work(&signed.tx.op),
     }
+}
+
+fn released_work(operation: &Operation) -> Option<ReleasedWork> {
+    let Operation::EscrowRelease(release) = operation else {
+        return None;
+    };
+    let report = &release.receipt.report;
+    Some(ReleasedWork {
+        host: report.host,
+        runs: report.runs,
+        tokens: report.tokens,
+    })
 }
 
 /// Returns the ids of the objects that the transaction created.

@@ -307,6 +307,15 @@ impl TaskHandle {
         self.host.hosted()
     }
 
+    /// Returns what `payer` still has to pay for the results that this node's tasks have received.
+    pub fn owed_by(&self, payer: AccountId) -> Uftns {
+        self.list()
+            .iter()
+            .filter(|task| task.submission().payer == payer)
+            .map(Task::owed)
+            .fold(Uftns::ZERO, Uftns::saturating_add)
+    }
+
     /// Returns the machine's latest readings, the owner's limits, and what this node offers to
     /// other nodes.
     pub fn resources(&self) -> Resources {

@@ -1,10 +1,11 @@
 //! `mesh30k wallet history`: every movement of an account's money.
 
 use anyhow::Result;
-use mesh30k_api::accounts::{HistoryPage, HistoryQuery, HistoryRow};
+use mesh30k_api::accounts::{HistoryPage, HistoryQuery, HistoryRow, ReleasedWork};
 use mesh30k_api::routes;
 use mesh30k_ledger::movement::Reason;
 use mesh30k_ledger::types::{AccountId, Height, Uftns};
+use mesh30k_terminal::count;
 
 use crate::output::or_dash;
 use crate::render::Output;
@@ -99,11 +100,39 @@ fn details(row: &HistoryRow, names: &Names) -> String {
         (Some(Reason::Sent), Some(to)) => format!("to {}", names.of(to)),
         (Some(Reason::Received), _) => format!("from {}", names.of(&transaction.account)),
         (Some(Reason::Fee), _) => return transaction.operation.clone(),
-        _ => return outcome,
+        _ => return transaction.work.map_or(outcome, describe_work),
     };
     if transaction.memo.is_empty() {
         party
     } else {
         format!("{party}: {}", transaction.memo)
+    }
+}
+
+fn describe_work(work: ReleasedWork) -> String {
+    let amount = match work.tokens {
+        0 => count(work.runs as usize, "run"),
+        tokens => count(tokens as usize, "token"),
+    };
+    format!("{amount} on node {}", work.host)
+}
+
+#[cfg(test)]
+mod tests {
+    use mesh30k_ledger::types::NodeId;
+
+    use super::*;
+
+    #[test]
+    fn payment_names_its_runs_or_tokens() {
+        let describe = |runs, tokens| {
+            describe_work(ReleasedWork {
+                host: NodeId(3),
+                runs,
+                tokens,
+            })
+        };
+        assert_eq!(describe(256, 0), "256 runs on node 3");
+        assert_eq!(describe(1, 1_200), "1,200 tokens on node 3");
     }
 }

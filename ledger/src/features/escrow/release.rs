@@ -65,8 +65,7 @@ pub struct EscrowRelease {
     JsonSchema,
 )]
 #[error(
-    "part {part} paid: {} to {worker}, {} for an estimated {} of CO2e, {} in total, {returned} \
-     returned",
+    "paid {} to {worker}, {} for an estimated {} of CO2e, {} in total, {returned} returned",
     price.base, price.carbon, CarbonMass(footprint.carbon_ug), price.total
 )]
 pub struct PartReleased {

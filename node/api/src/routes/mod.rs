@@ -33,7 +33,6 @@ use mesh30k_arrival_core::event::EventId;
 use mesh30k_ledger::features::policy::Denial;
 use mesh30k_ledger::genesis::Genesis;
 use mesh30k_ledger::operators::Operators;
-use mesh30k_ledger::query::Funds;
 use mesh30k_ledger::receipt::Receipt;
 use mesh30k_ledger::state_receipt::StateReceipt;
 use mesh30k_ledger::types::{AccountId, EscrowId, Hash, ProposalId, Scope, TxId};
@@ -498,8 +497,8 @@ routes! {
         at TxId, query Wait => transactions::TransactionRow;
     /// Get an account
     ACCOUNT: GET "/v1/accounts/{id}", ReadMesh, at AccountId => accounts::AccountRow;
-    /// Get an account's locked and pending funds
-    ACCOUNT_FUNDS: GET "/v1/accounts/{id}/funds", ReadMesh, at AccountId => Funds;
+    /// Get an account's locked and pending funds, and its open tabs
+    ACCOUNT_FUNDS: GET "/v1/accounts/{id}/funds", ReadMesh, at AccountId => accounts::AccountFunds;
     /// List an account's transactions and movements of money
     ACCOUNT_HISTORY: GET "/v1/accounts/{id}/history", ReadMesh,
         at AccountId, query accounts::HistoryQuery => accounts::HistoryPage;

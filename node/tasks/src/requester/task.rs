@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use mesh30k_api::tasks::{ProofRow, RetryRequest};
 use mesh30k_blobs::Lease;
-use mesh30k_ledger::types::TimeMs;
+use mesh30k_ledger::types::{TimeMs, Uftns};
 use mesh30k_runtime::supervise::spawn;
 use mesh30k_tasks_core::backlog::TaskKind;
 use mesh30k_tasks_core::caller::Caller;
@@ -69,6 +69,15 @@ impl Task {
 
     pub(crate) fn submission(&self) -> Arc<Submission> {
         self.0.task.submission()
+    }
+
+    /// Returns what the task will still pay for its results. A settled task has given up its debts.
+    pub(crate) fn owed(&self) -> Uftns {
+        let record = self.0.task.record();
+        if record.is_settled() {
+            return Uftns::ZERO;
+        }
+        record.bill().owed_uftns
     }
 
     /// Returns whether an agent may have started a part of an at-most-once task.

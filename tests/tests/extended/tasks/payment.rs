@@ -6,6 +6,7 @@ use mesh30k_api::tasks::Stage;
 use mesh30k_tests::audit::Audit;
 use mesh30k_tests::mesh::TestMesh;
 use mesh30k_tests::requester::Requester;
+use mesh30k_tests::wait::{OUTCOME_TIMEOUT, wait_until};
 
 use super::{debtor, two_nodes};
 
@@ -17,6 +18,7 @@ fn tasks_are_paid_once_and_credit_is_limited() {
     agent_locks_about_its_price(&mesh, &user);
     result_above_the_credit_is_paid_first(&mesh, &user);
     fifty_commands_share_one_key(&mesh, &user);
+    wallets_show_an_open_tab_and_its_payment(&mesh, &user);
     debtor::modified_node_gets_only_its_credit(&mut mesh);
 }
 
@@ -97,4 +99,31 @@ fn fifty_commands_share_one_key(mesh: &TestMesh, user: &Requester) {
         .map(|payment| payment.receipt.report.input)
         .collect();
     assert_eq!((payments.len(), jobs.len()), (50, 50));
+}
+
+/// Part 0 ends at once. Its tab stays open, because part 1 keeps the task running.
+fn wallets_show_an_open_tab_and_its_payment(mesh: &TestMesh, user: &Requester) {
+    let audit = Audit::begin(mesh, 1, "alice");
+    let job = "toolbox.wasm --remote --key alice --verify never";
+    let task = user.detach(&format!("{job} --array 0-1 -- spin {{index}}000000"));
+    wait_until("alice owes the host", OUTCOME_TIMEOUT, || {
+        match user.ok("wallet balance alice") {
+            shown if shown.contains("owes hosts") => Ok(()),
+            shown => Err(shown),
+        }
+    });
+    let host = Requester::at(mesh, 2);
+    let id = mesh.id(2);
+    let shown = host.ok(&format!("wallet balance node:{id}"));
+    assert!(shown.contains("requesters owe it"), "{shown}");
+
+    user.ok(&format!("task cancel {task}"));
+    audit.finish();
+    let shown = user.ok("wallet balance alice");
+    assert!(!shown.contains("owes hosts"), "{shown}");
+    let history = user.ok(&format!("wallet history node:{id}"));
+    assert!(
+        history.contains(&format!("1 run on node {id}")),
+        "{history}"
+    );
 }

@@ -14,7 +14,7 @@ use mesh30k_ledger::features::escrow::{TaskReceipt, TaskReport};
 use mesh30k_ledger::features::market::Item;
 use mesh30k_ledger::operation::{EscrowOpen, EscrowRelease, MAX_INTENSITY_MG_PER_KWH, Operation};
 use mesh30k_ledger::query;
-use mesh30k_ledger::types::{EscrowId, NodeId, Purpose, Skill, TxId};
+use mesh30k_ledger::types::{EscrowId, NodeId, Purpose, Skill, TxId, Uftns};
 use mesh30k_payments::Payment;
 use mesh30k_payments::payment::{Action, ESCROW_MS, Opening, Stage};
 use mesh30k_runtime::clock::monotonic;
@@ -52,6 +52,8 @@ const RETRY: Backoff = Backoff::from_millis(500, 30_000);
 struct Debt {
     /// Tokens read since the last payment began, by the purpose of their calls. No entry is 0.
     unbilled: BTreeMap<Purpose, u64>,
+    /// The tokens that have left `unbilled`, until the ledger has their payment.
+    paying: BTreeMap<Purpose, u64>,
     /// True if the host has been waiting for a payment, although this node may have paid for all
     /// that it has read.
     is_demanded: bool,
@@ -146,6 +148,16 @@ impl Debts {
         self.with(server, |debt| debt.failure.clone())?
     }
 
+    /// Returns the price of all unpaid tokens.
+    pub(super) fn total(&self) -> Uftns {
+        let mut total = Uftns::ZERO;
+        for ((_, terms), debt) in self.owed.lock().iter() {
+            let tokens = debt.unbilled.values().chain(debt.paying.values()).sum();
+            total = total.saturating_add(token_price(tokens, terms.rate));
+        }
+        total
+    }
+
     /// Changes a debt, which is created if necessary. Returns its unbilled tokens.
     fn add(self: &Arc<Self>, server: Server, change: impl FnOnce(&mut Debt)) -> u64 {
         if server.host == self.services.me() {
@@ -173,7 +185,8 @@ impl Debts {
         loop {
             let _ = timeout(PAYMENT_DELAY, due.notified()).await;
             let taken = self.with(server, |debt| {
-                (take(&mut debt.unbilled), take(&mut debt.is_demanded))
+                debt.paying = take(&mut debt.unbilled);
+                (debt.paying.clone(), take(&mut debt.is_demanded))
             });
             let (unbilled, is_demanded) = taken.unwrap_or_default();
             if unbilled.is_empty() && is_demanded {
@@ -189,6 +202,7 @@ impl Debts {
             // open at a time.
             for (purpose, tokens) in unbilled {
                 self.pay_with_retries(server, purpose, tokens, &due).await;
+                self.with(server, |debt| debt.paying.remove(&purpose));
             }
             sleep(PAYMENT_PAUSE).await;
             let mut debts = self.owed.lock();
@@ -275,6 +289,7 @@ impl Debts {
             },
         };
         payment.release = Some(release);
+        self.with(server, |debt| debt.paying.remove(&payment.purpose));
         self.ask(host, Paid { terms, release }).await?;
         Ok(())
     }

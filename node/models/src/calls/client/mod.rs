@@ -157,6 +157,11 @@ impl Models {
         (!services.kind().is_membership_closed()).then(|| services.account())
     }
 
+    /// Returns the price of the tokens that this node has read and not paid yet.
+    pub fn owed(&self) -> Uftns {
+        self.0.debts.total()
+    }
+
     /// Returns the name of a host in a private mesh.
     pub fn member_name(&self, host: NodeId) -> Option<MemberName> {
         let members = self
