@@ -8,7 +8,7 @@ use mesh30k_ledger::keys::Signature;
 use mesh30k_ledger::types::{ClusterId, Hash, NodeId, SectorId};
 use mesh30k_membership_core::fencing::FencingToken;
 use mesh30k_membership_core::health::{BreakerCommand, HealthBulletin, SectorHealth};
-use mesh30k_membership_core::heartbeat::SignedHostBatch;
+use mesh30k_membership_core::heartbeat::{AgentReport, SignedHostBatch};
 use mesh30k_membership_core::lead::{FeedCursor, SectorDelta, SectorNews, Tenure};
 use mesh30k_membership_core::registry::{Search, SectorSummary, Summary};
 use mesh30k_membership_core::sli::{SliExcerpt, Window};
@@ -109,6 +109,9 @@ requests! {
         /// Long-polls for a health bulletin with another hash than `known`.
         PollHealth { known: Option<Hash> } -> Option<Box<HealthBulletin>>,
             within BULLETIN_LONG_POLL.saturating_add(MEMORY_TIME);
+        /// Requests what the recipient's next heartbeat would say. Only the members of a private
+        /// mesh tell it.
+        GetReports -> Vec<AgentReport>;
     }
 }
 

@@ -1,6 +1,7 @@
 //! The handle through which other services access the mesh.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use mesh30k_api::mesh::HistoryAnswer;
 use mesh30k_ledger::types::{AgentId, ClusterId, NodeId, SectorId, SpanMs};
@@ -14,6 +15,7 @@ use tokio::sync::watch;
 
 use super::failover::Departures;
 use super::freeze::FreezeHandle;
+use super::member_reports::MemberReports;
 use super::trends::SharedTrends;
 use crate::control::{Coordinator, MeshClock, MeshTransport};
 use crate::event_log::EventLog;
@@ -23,6 +25,8 @@ use crate::sectors::SectorHandle;
 /// A mesh with more nodes is large, even if it has few sectors. Fetching a sector costs a signature
 /// check per host.
 const FEW_NODES: usize = 128;
+/// How long a private mesh waits for a fresh registry, before it uses its last copy.
+const REGISTRY_WAIT: Duration = Duration::from_secs(2);
 
 /// A handle to this node's view of the mesh. Clones share the same state.
 #[derive(Clone)]
@@ -32,6 +36,7 @@ pub struct MeshHandle {
     freezes: FreezeHandle,
     trends: SharedTrends,
     pub(super) departures: Departures,
+    member_reports: Arc<MemberReports>,
 }
 
 impl MeshHandle {
@@ -47,6 +52,7 @@ impl MeshHandle {
             freezes,
             trends,
             departures: Departures::default(),
+            member_reports: Arc::default(),
         }
     }
 
@@ -184,6 +190,25 @@ impl MeshHandle {
                 _ => return registry,
             }
         }
+    }
+
+    /// Like [`Self::search`], for placing tasks and model calls. A private mesh needs no quorum for
+    /// it: the result also has the agents of reachable members whose heartbeats are not committed.
+    pub async fn find_hosts(
+        &self,
+        search: &Search,
+        breadth: &mut Breadth,
+        suffices: impl Fn(&RegistryView) -> bool,
+    ) -> Arc<RegistryView> {
+        let fresh = Box::pin(self.search(search, breadth, suffices));
+        if !self.roster().kind.is_membership_closed() {
+            return fresh.await;
+        }
+
+        let registry = tokio::time::timeout(REGISTRY_WAIT, fresh)
+            .await
+            .unwrap_or_else(|_| self.registry());
+        self.member_reports.complete(&self.post, registry).await
     }
 
     /// Returns the reasons why this node is not ready, one sentence each. The list is empty if the

@@ -24,6 +24,7 @@ mod freeze;
 mod handle;
 mod heartbeats;
 mod layout;
+mod member_reports;
 mod query;
 mod reports;
 mod service;

@@ -109,6 +109,7 @@ impl MeshService {
             post: post.clone(),
             sectors: sectors.clone(),
             ledger: Arc::clone(&ledger),
+            reports: Arc::clone(&reports),
             lead_relays: lead_relays.clone(),
             host: host_signals,
             readers: Arc::new(FairQueue::new(

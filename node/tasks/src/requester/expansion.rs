@@ -124,8 +124,9 @@ async fn agents_matching(context: &Context, query: AgentQuery) -> Result<Places,
         excluded: BTreeSet::from([me]),
         price_weight_ppm: 0,
     };
-    let registry = context
-        .search(&request.search(), &mut Breadth::Exhaustive, |_| true)
+    let registry = services
+        .mesh
+        .find_hosts(&request.search(), &mut Breadth::Exhaustive, |_| true)
         .await;
     let records = matching(&registry, &request, services.mesh.now());
     let others = records

@@ -2,14 +2,13 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::time::Duration;
 
 use futures::future::join_all;
 use mesh30k_api::tasks::{QuoteRow, QuotesAnswer};
 use mesh30k_ledger::query;
 use mesh30k_ledger::state::StateError;
 use mesh30k_ledger::types::{Capabilities, NodeId, PolicyTarget, Scope};
-use mesh30k_membership_core::registry::{Breadth, Record, RegistryView, Search};
+use mesh30k_membership_core::registry::{Breadth, Record, RegistryView};
 use mesh30k_tasks_core::placement::{MeshView, Order, PlacementError, PlacementRequest, rank};
 use mesh30k_tasks_core::schedule::net_mg_per_kwh;
 use mesh30k_tasks_core::spec::Prefer;
@@ -21,9 +20,6 @@ use mesh30k_types::failure::Failure;
 
 use super::context::Context;
 use crate::wire::{HostOffer, OfferFor, OfferRequest};
-
-/// How long a private mesh waits for a fresh registry.
-const REGISTRY_WAIT: Duration = Duration::from_secs(2);
 
 /// The agents to survey, each with its host's standing.
 pub(super) type Shortlist = Vec<(Arc<Record>, Standing)>;
@@ -51,25 +47,9 @@ impl Context {
             Ok(Err(_)) => false,
             Ok(Ok(_)) | Err(_) => true,
         };
-        let registry = self.search(&request.search(), breadth, suffices).await;
-        self.shortlist_of(&registry, request, prefer, sample)
-    }
-
-    /// Searches the registry. A private mesh uses its last copy while the sector has no quorum.
-    pub(super) async fn search(
-        &self,
-        search: &Search,
-        breadth: &mut Breadth,
-        suffices: impl Fn(&RegistryView) -> bool,
-    ) -> Arc<RegistryView> {
         let mesh = &self.services.mesh;
-        let fresh = mesh.search(search, breadth, suffices);
-        if !self.services.kind().is_membership_closed() {
-            return fresh.await;
-        }
-        tokio::time::timeout(REGISTRY_WAIT, fresh)
-            .await
-            .unwrap_or_else(|_| mesh.registry())
+        let registry = mesh.find_hosts(&request.search(), breadth, suffices).await;
+        self.shortlist_of(&registry, request, prefer, sample)
     }
 
     /// Returns a host's name for messages: its member name if that is known, and else its id.

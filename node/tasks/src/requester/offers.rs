@@ -1,7 +1,7 @@
 //! The part of a survey that asks hosts for offers.
 //!
-//! A private mesh asks its members directly. Its registry depends on a quorum, and says nothing
-//! useful while most members are asleep.
+//! A private mesh asks even the members that seem to be offline, because a task waits for them or
+//! names their reasons.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -75,9 +75,9 @@ impl Surveyor<'_> {
         let services = &self.context.services;
         let mut members = Vec::new();
         if self.submission.agents.is_some() {
-            let registry = self
-                .context
-                .search(&request.search(), &mut Breadth::Exhaustive, |_| true)
+            let registry = services
+                .mesh
+                .find_hosts(&request.search(), &mut Breadth::Exhaustive, |_| true)
                 .await;
             let records = matching(&registry, request, services.mesh.now());
             members.extend(

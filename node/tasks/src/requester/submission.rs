@@ -5,7 +5,6 @@ use std::io::Read as _;
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures::future::join_all;
 use mesh30k_blobs::{BlobError, Blobs, DistinctLeases, Lease};
 use mesh30k_ledger::features::market::Item;
 use mesh30k_ledger::parameters::Parameter;
@@ -33,7 +32,6 @@ use super::error::TaskError;
 use super::expansion::expand;
 use super::names::{Narrowed, full_names};
 use crate::services::{blocking, now};
-use crate::wire::OfferFor;
 
 /// A host may ask at most this many times the reference price for a job.
 pub(super) const JOB_RATE_FACTOR: u64 = 8;
@@ -544,20 +542,6 @@ async fn find_sellers(
         .collect();
     if is_pooled || counts_absent {
         available.extend(offline);
-    } else if services.kind().is_membership_closed() && available.is_empty() && sellers.is_empty() {
-        // Without a quorum, the registry takes every agent for offline.
-        let offers = join_all(
-            offline
-                .iter()
-                .map(|it| context.offer(it.host, OfferFor::Agent(it.agent), Vec::new(), None)),
-        )
-        .await;
-        available.extend(
-            offline
-                .into_iter()
-                .zip(offers)
-                .filter_map(|(record, offer)| offer.is_ok().then_some(record)),
-        );
     }
     sellers.extend(available.into_iter().filter_map(|record| {
         let skill = Skill::of(record.capabilities)?;
@@ -633,7 +617,7 @@ pub(super) async fn find_records(
             .iter()
             .any(|it| is_seller(context, registry, it))
     };
-    let registry = context.search(&search, &mut breadth, suffices).await;
+    let registry = mesh.find_hosts(&search, &mut breadth, suffices).await;
     let records = matching(&registry);
     Ok((registry, records))
 }

@@ -177,14 +177,14 @@ impl Surveyor<'_> {
             }
             Err(error) => {
                 survey.exclude(&error);
-                // Without a quorum, the registry takes every agent for offline. The hosts that a
-                // task names are few, so they can be asked on any network.
+                // Without a quorum, a public registry takes every agent for offline. The hosts that
+                // a task names are few, so they can still be asked.
                 let seems_absent = matches!(
                     error,
                     PlacementError::NoAgent | PlacementError::Inactive { .. }
                 );
                 let can_ask_named = seems_absent && !self.submission.spec.options.hosts.is_empty();
-                if (can_ask_all || can_ask_named) && survey.targets.is_empty() {
+                if can_ask_named && survey.targets.is_empty() {
                     let members = self.members(survey, request).await?;
                     self.add_offers(survey, members, is_quick).await;
                     survey.refusals.clear();

@@ -4,7 +4,7 @@ use std::fs;
 use std::path::Path;
 use std::time::Duration;
 
-use mesh30k_tests::member::Member;
+use mesh30k_tests::member::{Member, three_members};
 use mesh30k_tests::stand_in::{StandIn, wait_for_servers};
 use mesh30k_tests::wait::Stopwatch;
 use rustix::process::Pid;
@@ -62,6 +62,28 @@ fn one_download_serves_the_mesh_and_auto_falls_back() {
     ana.prints("model list", "tiny chat loaded on ben");
     listing_does_not_open_a_private_blob(&ana, &ben, &hub);
     auto_falls_back(&ana);
+}
+
+#[test]
+fn models_and_agents_answer_without_a_quorum() {
+    let [ana, ben, cleo] = three_members();
+    let dan = ana.add("dan");
+    let server = StandIn::start(&cleo.shell, "--model large --always '#name'");
+    let _model = server.attach(&cleo.shell, "--model large --no-trial");
+    let command = "exec mesh30k agent attach shout --no-trial -- tr a-z A-Z";
+    let _agent = cleo.shell.paste("shout", command);
+    wait_for_servers(&dan.api(), "large", 1);
+    dan.prints("mesh find --capability attached", "shout");
+
+    drop((ana, ben));
+    dan.prints("mesh find --capability attached --state offline", "large");
+    assert!(dan.shell.run_ok("model list").contains("large"));
+    assert!(
+        dan.shell
+            .run_ok("ask --model large Hello")
+            .contains("large")
+    );
+    assert_eq!(dan.shell.run_ok("run shout --text still"), "STILL");
 }
 
 fn listing_does_not_open_a_private_blob(ana: &Member, ben: &Member, hub: &Hub) {

@@ -21,6 +21,7 @@
 //! can report only on agents that are registered to it.
 
 mod breadth;
+mod direct;
 mod find;
 mod history;
 mod membership;
@@ -40,6 +41,7 @@ mod trends;
 mod view;
 
 pub use breadth::{Breadth, Shortage};
+pub use direct::DirectReports;
 pub use find::{Query, SortKey};
 pub use history::{HISTORY_BYTES, HISTORY_STEP_US, History, Period, Resolution, Trend};
 pub use mesh30k_ledger::types::Capabilities;

@@ -20,10 +20,11 @@ use tokio_util::sync::CancellationToken;
 use super::{HeartbeatRelays, HostSignal};
 use crate::control::{
     BreakerOrders, ClockStamps, ControlMessage, ControlNotice, DecodeError, FindHosts, FindSectors,
-    GetClock, GetDelta, GetHealth, GetMeshClock, GetSlis, GetTotals, LocalInbox, MeshTransport,
-    Ping, PollFeed, PollHealth, ProbeHost, WhoLeads,
+    GetClock, GetDelta, GetHealth, GetMeshClock, GetReports, GetSlis, GetTotals, LocalInbox,
+    MeshTransport, Ping, PollFeed, PollHealth, ProbeHost, WhoLeads,
 };
 use crate::failure_detector;
+use crate::mesh::reports::AgentReports;
 use crate::mesh_ledger::MeshLedger;
 use crate::sectors::{SectorHandle, assigned_cluster, sector_span, voters};
 
@@ -37,6 +38,7 @@ pub(in crate::mesh) struct Dispatcher {
     pub(in crate::mesh) post: MeshTransport,
     pub(in crate::mesh) sectors: SectorHandle,
     pub(in crate::mesh) ledger: Arc<dyn MeshLedger>,
+    pub(in crate::mesh) reports: Arc<dyn AgentReports>,
     pub(in crate::mesh) lead_relays: HeartbeatRelays,
     pub(in crate::mesh) host: mpsc::Sender<HostSignal>,
     /// Limits the requests for registry data that are served concurrently, over all peers.
@@ -76,6 +78,7 @@ const fn rule_of(message: &ControlMessage) -> &'static Rule {
         ControlMessage::GetDelta { .. } => &access::CONTROL_UPDATES,
         ControlMessage::FindSectors { .. }
         | ControlMessage::FindHosts { .. }
+        | ControlMessage::GetReports
         | ControlMessage::GetTotals => &access::CONTROL_SEARCH,
         ControlMessage::Ping | ControlMessage::ProbeHost { .. } => &access::CONTROL_PROBE,
         ControlMessage::BreakerOrders { .. } => &access::CONTROL_BREAKERS,
@@ -211,6 +214,17 @@ impl Dispatcher {
             ControlMessage::GetTotals => {
                 return self.read_later(*peer, pending, move || {
                     GetTotals::answer(&sectors.search().own_totals())
+                });
+            }
+            ControlMessage::GetReports => {
+                if !self.post.control().is_membership_closed() || sectors.is_retired() {
+                    return pending
+                        .0
+                        .refuse("this node reports its agents only in heartbeats");
+                }
+                let reports = Arc::clone(&self.reports);
+                return self.read_later(*peer, pending, move || {
+                    GetReports::answer(&reports.reports())
                 });
             }
             ControlMessage::ProbeHost { host } => {

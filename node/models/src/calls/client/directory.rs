@@ -301,7 +301,7 @@ impl Directory {
         };
         let registry = services
             .mesh
-            .search(&search, &mut Breadth::Medium, suffices)
+            .find_hosts(&search, &mut Breadth::Medium, suffices)
             .await;
         let records = search.matches(&registry, services.mesh.now());
         let named = records.iter().filter(|record| record.name.is_some());
