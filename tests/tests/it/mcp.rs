@@ -77,6 +77,13 @@ fn council_answers_over_stdio_and_stops_when_cancelled() {
 
     send(&ana, council_call(2, "#tokens=2"));
     server.wait_for("w0 w1");
+    let arguments = json!({ "agent": "council:small,medium,large", "question": "#tokens=3" });
+    let params = json!({ "name": "ask", "arguments": arguments });
+    send(
+        &ana,
+        json!({ "id": 4, "method": "tools/call", "params": params }),
+    );
+    server.wait_for("w0 w1 w2");
 
     // This answer takes the small model 6 s, and the medium one longer than the test waits.
     let earlier_requests = fast.stats().requests;

@@ -61,7 +61,7 @@ use crate::upstream::{Machine, Upstream};
 static TOOLS: [Entry; 17] = [
     Entry::of::<queries::Find>("find", &[ReadMesh]),
     Entry::of::<queries::Resources>("resources", &[ReadMesh]),
-    Entry::of::<work::Ask>("ask", &[Call, FollowWork]),
+    Entry::of::<work::Ask>("ask", &[Ask, Call, FollowWork]),
     Entry::of::<work::Council>("council", &[Ask]),
     Entry::of::<work::Submit>("submit", &[Call, FollowWork]),
     Entry::of::<run::Run>("run", &[Call, FollowWork, ReadMesh]),

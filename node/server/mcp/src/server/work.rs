@@ -25,9 +25,8 @@ pub(super) struct Ask {
     /// The complete prompt. The agent receives no other context.
     question: String,
     /// An agent name from `find`, or `name@account` to require an owner. Defaults to the cheapest
-    /// language model.
-    #[schemars(with = "Option<String>")]
-    agent: Option<AgentAddress>,
+    /// language model. The name `council` asks several models, as the tool `council` does.
+    agent: Option<String>,
     /// Idempotency key: any unique string. A repeated call with the same key returns the first
     /// call's result at no cost.
     request_id: Option<String>,
@@ -42,6 +41,25 @@ impl Tool for Ask {
             agent,
             request_id,
         } = self;
+        if agent.as_deref().and_then(virtual_model) == Some(COUNCIL) {
+            if request_id.is_some() {
+                return Err(ToolError::new(
+                    "a council takes no `request_id`, because each call to it is paid again; \
+                     leave it out",
+                ));
+            }
+            let council = Council {
+                question: input,
+                model: agent,
+                thorough: None,
+            };
+            return council.call(context).await;
+        }
+
+        let agent = agent
+            .map(AgentAddress::try_from)
+            .transpose()
+            .map_err(ToolError::new)?;
         let skill = agent.is_none().then_some(Skill::Infer);
         let request = CallRequest {
             skill,
