@@ -92,6 +92,16 @@ impl Budget {
         (self.context_tokens / 8).min(SUMMARY_TOKENS_MAX)
     }
 
+    /// The room that is always kept for the answers of the other models.
+    pub(super) const fn other_answers_tokens_min(self) -> u32 {
+        self.context_tokens / 8
+    }
+
+    /// The most that they may take while the context has unused room.
+    pub(super) const fn other_answers_tokens_max(self) -> u32 {
+        self.context_tokens / 2
+    }
+
     pub(super) const fn facts_tokens(self) -> u32 {
         self.context_tokens / 4
     }

@@ -1,6 +1,8 @@
 //! One member of a conversation: its partner and its context.
 
-use mesh30k_api::conversations::{Handover, MemberAnswer, Partner};
+use std::sync::Arc;
+
+use mesh30k_api::conversations::{Handover, INTERRUPTED, MemberAnswer, Partner};
 
 use super::budget::Calibration;
 use super::message::Message;
@@ -16,6 +18,8 @@ pub(super) struct Member {
     pub(super) partner: Partner,
     pub(super) summary: String,
     pub(super) messages: Vec<Message>,
+    /// The text of its complete answer in the last turn, which the other models see.
+    pub(super) last_answer: Option<Arc<str>>,
     pub(super) calibration: Calibration,
     /// The context size of the last answer.
     pub(super) context_tokens: Option<u32>,
@@ -41,6 +45,7 @@ impl Member {
             partner,
             summary,
             messages,
+            last_answer: None,
             calibration,
             context_tokens,
             learned_tokens,
@@ -113,6 +118,15 @@ impl Member {
         if !self.is_model() {
             self.drop_oldest(self.messages.len().saturating_sub(AGENT_MESSAGES_MAX));
         }
+    }
+
+    /// Keeps the answer of a finished turn for the other models.
+    pub(super) fn set_last_answer(&mut self, answer: Option<&MemberAnswer>) {
+        self.last_answer = answer
+            .filter(|answer| answer.finish_reason != INTERRUPTED)
+            .and_then(|answer| answer.message["content"].as_str())
+            .filter(|text| !text.trim().is_empty())
+            .map(Arc::from);
     }
 
     pub(super) fn hand_over(&mut self, handover: &Handover) {

@@ -55,6 +55,24 @@ impl Message {
         Ok(Self::of("assistant", &text_of(&self.value()?)))
     }
 
+    /// Returns the message with `preface` before its content. Many chat templates refuse two
+    /// messages from the user in a row.
+    pub(super) fn with_preface(&self, preface: &str) -> Result<Self, ConversationError> {
+        let mut value = self.value()?;
+        match value.get_mut("content") {
+            Some(Value::String(text)) => text.insert_str(0, preface),
+            Some(Value::Array(parts)) => {
+                parts.insert(0, json!({ "type": "text", "text": preface }))
+            }
+            // The server refuses a message without content.
+            _ => {}
+        }
+        Ok(Self {
+            tokens: self.tokens.saturating_add(estimate(preface)),
+            ..Self::new(&value)
+        })
+    }
+
     pub(super) fn of(role: &str, text: &str) -> Self {
         Self::new(&json!({ "role": role, "content": text }))
     }

@@ -7,7 +7,7 @@
 //!
 //! - The pure part: `state` is the state machine, `budget` divides a context window, `prompt` fits
 //!   a context into its budget, and `stagger` spreads the handovers of a council over several
-//!   turns.
+//!   turns. `other_answers` shows each model what the others have last answered.
 //! - [`ConversationStore`] keeps one append-only `transcript` per conversation. The state is its
 //!   replay.
 //! - [`Chat`] runs a [`Turn`] for the node's API, or for an OpenAI client (`completions`).
@@ -28,6 +28,7 @@ mod error;
 mod member;
 mod message;
 mod open_answers;
+mod other_answers;
 mod prompt;
 mod quota;
 mod stagger;

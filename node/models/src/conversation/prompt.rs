@@ -6,6 +6,7 @@ use super::budget::Budget;
 use super::error::ConversationError;
 use super::member::Member;
 use super::message::{Message, clip, estimate};
+use super::other_answers::preface;
 
 const FACTS_HEADING: &str = "Pinned facts:\n";
 const SUMMARY_HEADING: &str = "Summary of the conversation so far:\n";
@@ -23,6 +24,8 @@ pub(super) struct Prompt<'a> {
     pub(super) instructions: &'a str,
     pub(super) facts: &'a [String],
     pub(super) member: &'a Member,
+    /// All members, of which `member` is one.
+    pub(super) members: &'a [Member],
     /// The messages of the current turn.
     pub(super) asked: &'a [Message],
     /// The estimate for the request's tool definitions.
@@ -32,7 +35,8 @@ pub(super) struct Prompt<'a> {
 
 impl Prompt<'_> {
     /// Returns the messages to send: one system message with the instructions, the facts and the
-    /// summary, and then the latest messages.
+    /// summary, and then the latest messages. The user's new message starts with the last answers
+    /// of the other models.
     pub(super) fn messages(&self) -> Result<Vec<Message>, ConversationError> {
         let mut messages = self.preamble();
         for (message, is_abandoned) in self.latest_with_abandoned() {
@@ -41,6 +45,15 @@ impl Prompt<'_> {
             } else {
                 message.clone()
             });
+        }
+
+        let other_answers = self.other_answers();
+        let first_asked = messages.len() - self.asked.len();
+        let mut asked = messages.iter_mut().skip(first_asked);
+        if !other_answers.is_empty()
+            && let Some(message) = asked.find(|message| message.is_from("user"))
+        {
+            *message = message.with_preface(&other_answers)?;
         }
         Ok(messages)
     }
@@ -57,6 +70,7 @@ impl Prompt<'_> {
         });
         preamble
             .chain(latest)
+            .chain([estimate(&self.other_answers())])
             .fold(self.tools_tokens, u32::saturating_add)
     }
 
@@ -66,20 +80,24 @@ impl Prompt<'_> {
     }
 
     /// Returns the space for messages: the prompt's budget without the system message, a full
-    /// summary and the tools.
+    /// summary, the tools and the room for the other models' answers.
     pub(super) fn room_tokens(&self) -> u32 {
         let system = Message::of(
             "system",
             &join(&[self.instructions, &self.facts_text(), SUMMARY_HEADING]),
         );
-        self.left_after(
+        let left_tokens = self.left_after(
             self.budget,
             &[
                 system.tokens,
                 Message::of("user", OPENING).tokens,
                 self.tools_tokens,
             ],
-        )
+        );
+        match self.other_models().next() {
+            Some(_) => left_tokens.saturating_sub(self.budget.other_answers_tokens_min()),
+            None => left_tokens,
+        }
     }
 
     pub(super) fn used_tokens(&self) -> u32 {
@@ -244,6 +262,28 @@ impl Prompt<'_> {
                 (!message.is_from("tool")).then_some(cut)
             });
         all.collect()
+    }
+
+    /// An agent's output is not shown to models.
+    fn other_models(&self) -> impl Iterator<Item = &Member> {
+        self.members
+            .iter()
+            .filter(|other| other.is_model() && !std::ptr::eq(*other, self.member))
+    }
+
+    /// Returns the text before the user's new message. It is empty if there is no such message.
+    fn other_answers(&self) -> String {
+        if !self.asked.iter().any(|message| message.is_from("user")) {
+            return String::new();
+        }
+        let unused_tokens = self.room_tokens().saturating_sub(self.used_tokens());
+        let tokens_max = unused_tokens
+            .saturating_add(self.budget.other_answers_tokens_min())
+            .min(self.budget.other_answers_tokens_max());
+        preface(
+            self.other_models(),
+            self.member.calibration.estimate(tokens_max),
+        )
     }
 
     fn latest(&self) -> impl Iterator<Item = &Message> {

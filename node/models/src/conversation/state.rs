@@ -226,6 +226,7 @@ impl Conversation {
             instructions,
             facts,
             member,
+            members: &self.members,
             asked,
             tools_tokens,
             budget,
@@ -280,15 +281,17 @@ impl Conversation {
 
     fn close_turn(&mut self) {
         let asked = std::mem::take(&mut self.asked);
-        for (member, attempts) in self
-            .members
-            .iter_mut()
-            .zip(std::mem::take(&mut self.attempts))
-        {
-            attempts
-                .answer
-                .into_iter()
-                .for_each(|answer| member.add_turn(&asked, Message::of_answer(&answer.message)));
+        let attempts = std::mem::take(&mut self.attempts);
+        // A turn without an answer leaves no trace in any prompt.
+        if attempts.iter().all(|attempts| attempts.answer.is_none()) {
+            return;
+        }
+
+        for (member, attempts) in self.members.iter_mut().zip(attempts) {
+            member.set_last_answer(attempts.answer.as_ref());
+            if let Some(answer) = attempts.answer {
+                member.add_turn(&asked, Message::of_answer(&answer.message));
+            }
         }
     }
 

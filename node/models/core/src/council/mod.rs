@@ -28,7 +28,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 pub use self::choice::{Choice, Results, TrackRecord, choose, track_record};
-pub use self::prompt::{Role, merge_instruction};
+pub use self::prompt::{Role, merge_instruction, quote};
 use crate::answer::{FinalAnswer, Group, tally};
 
 /// Number of samples that a single model gives in place of several voters.
