@@ -9,6 +9,7 @@ Words in the last message of a request, or in --always, choose other behaviour:
   #name       answer with the model's name    #cut=N      end the stream after N tokens, without [DONE]
   #echo       answer with the last message    #tool       call the first tool (#tool=bad: with invalid JSON)
   #bare       end a complete stream without [DONE]
+  #wedge      never answer this or any later prompt
 
 GET /stats returns the counts of `requests`, generated `tokens`, `disconnects`, `active` and `active_max`
 requests and `connections`, and the `last` request body as text. With --record, `bodies` has all of them.
@@ -85,6 +86,9 @@ class Generation:
         self.last = text_of(prompt[-1:] if isinstance(prompt, list) else prompt)
         self.asked = dict(re.findall(r"#([a-z]+)=?(\w*)", f"{options.always} {self.last}"))
         self.prompt_tokens = len(text_of(prompt).encode()) // 4 + 1
+        if "wedge" in self.asked:
+            options.always += " #stall=0"
+            self.asked["stall"] = "0"
         if "status" in self.asked:
             raise Refusal(int(self.asked["status"]), f"the stand-in answers {self.asked['status']}")
         if self.prompt_tokens >= options.context:

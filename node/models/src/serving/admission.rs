@@ -111,6 +111,14 @@ impl TokenCache {
         Some(Arc::new(Mutex::new(permit)))
     }
 
+    /// Waits until the cache has room for a whole context. It does not ask the server.
+    pub(super) async fn reserve_context(&self) -> Option<OwnedSemaphorePermit> {
+        Arc::clone(&self.free)
+            .acquire_many_owned(self.layout.context_tokens)
+            .await
+            .ok()
+    }
+
     /// Reserves a whole context if one is free, so that counting does not delay the first token.
     /// What the request cannot use is returned soon afterwards.
     fn admit_before_counting(

@@ -12,6 +12,7 @@ use mesh30k_runtime::clock::monotonic;
 use mesh30k_tasks::{GpuNeed, ModelNeeds, ModelReservation, Pressure, blocking};
 use mesh30k_tasks_core::models::{ModelKind, ModelState};
 use mesh30k_types::failure::{Failure, FailureCode};
+use tokio::sync::Notify;
 use tokio::time::{sleep, timeout};
 
 use super::Shared;
@@ -34,6 +35,8 @@ const LOADED_CHECK: Duration = Duration::from_secs(2);
 const HEALTH_TIMEOUT: Duration = Duration::from_secs(5);
 /// A server that fails this many health checks in a row is stopped.
 const FAILED_CHECKS_MAX: u32 = 3;
+/// The time that llama.cpp may need to free the slot of a request that has timed out.
+const SLOT_RELEASE_MS: u64 = 2_000;
 /// After a failed load, requests prefer other members for this long. Only a request starts the next
 /// load.
 const FAILING: Duration = Duration::from_secs(300);
@@ -83,6 +86,8 @@ enum Crash {
     Exited(ExitStatus),
     #[error("llama-server failed {FAILED_CHECKS_MAX} health checks, and was stopped")]
     Hung,
+    #[error("llama-server passed its health checks but answered nothing for {0}, and was stopped")]
+    Silent(SpanMs),
     #[error("a part of the model on {lenders} is gone")]
     LostPart { lenders: String },
 }
@@ -489,7 +494,7 @@ impl Keeper {
         } = loaded;
         let model = &self.model;
         let metrics = &self.shared.services.metrics.models;
-        self.publish(&found, layout, load_ms, split.as_ref());
+        let server = self.publish(&found, layout, load_ms, split.as_ref());
         metrics.starts.inc();
         self.shared.count_loaded();
         let end = tokio::select! {
@@ -497,6 +502,7 @@ impl Keeper {
             status = exit_of(&mut process) => Err(Crash::Exited(status)),
             end = self.watch_demand(&reservation, split.as_ref()) => end,
             () = watch_health(found) => Err(Crash::Hung),
+            silence = self.watch_answers(&server) => Err(Crash::Silent(silence)),
         };
         model.change(|state| state.residency.drain());
         blocking(move || process.stop()).await;
@@ -522,8 +528,14 @@ impl Keeper {
         self.shared.count_loaded();
     }
 
-    /// Gives the server to the waiting requests.
-    fn publish(&self, found: &Found, layout: Layout, load_ms: u64, split: Option<&Split>) {
+    /// Gives the server to the waiting requests, and returns it.
+    fn publish(
+        &self,
+        found: &Found,
+        layout: Layout,
+        load_ms: u64,
+        split: Option<&Split>,
+    ) -> Arc<Server> {
         let facts = found.facts;
         let server = Arc::new(Server {
             spec: Arc::clone(&self.spec),
@@ -534,6 +546,7 @@ impl Keeper {
                 facts.context_tokens,
             )),
             lenders: split.map(|split| split.lenders.clone()),
+            timeouts: Notify::new(),
         });
         tracing::info!(model = self.model.name, load_ms, "loaded a model");
         self.model
@@ -546,11 +559,35 @@ impl Keeper {
             report.abilities = facts.abilities;
         });
         self.model.change(|state| {
-            state.residency.on_loaded(server, load_ms, monotonic());
+            state
+                .residency
+                .on_loaded(Arc::clone(&server), load_ms, monotonic());
             if !state.is_current(&self.spec) {
                 state.residency.drain();
             }
         });
+        server
+    }
+
+    /// Returns once the server has stopped answering, with the length of its silence.
+    ///
+    /// A timeout alone proves nothing, because a long answer that is not streamed is silent too.
+    /// So each timeout starts a liveness probe of one token.
+    async fn watch_answers(&self, server: &Arc<Server>) -> SpanMs {
+        loop {
+            server.timeouts.notified().await;
+            tracing::debug!(model = self.model.name, "probing a server after a timeout");
+
+            // The probe must not overflow the cache, which would fail the running requests.
+            let _tokens = server.cache.reserve_context().await;
+            // Silent requests may hold every slot for one timeout. The probe then gets its own.
+            let timeout_ms = self.shared.timeout().0;
+            let limit = SpanMs(timeout_ms.saturating_mul(2).saturating_add(SLOT_RELEASE_MS));
+            let probed = Arc::clone(server);
+            if blocking(move || probed.client.is_silent_for(limit)).await {
+                return limit;
+            }
+        }
     }
 
     /// Drains the server when it should go, and returns once it has drained. Fails if a lender has
@@ -644,7 +681,7 @@ async fn exit_of(process: &mut Process) -> ExitStatus {
     }
 }
 
-/// Returns once the server has stopped answering.
+/// Returns once the server has stopped answering its health checks.
 async fn watch_health(found: Found) {
     let mut failed_checks = 0;
     while failed_checks < FAILED_CHECKS_MAX {

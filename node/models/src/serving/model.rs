@@ -9,7 +9,7 @@ use mesh30k_tasks::attached::Attached;
 use mesh30k_tasks_core::models::ModelState;
 use mesh30k_types::agent_name::AgentName;
 use mesh30k_types::failure::Failure;
-use tokio::sync::watch;
+use tokio::sync::{Notify, watch};
 
 use super::admission::TokenCache;
 use super::llama::Llama;
@@ -39,6 +39,8 @@ pub(super) struct Server {
     pub(super) cache: Arc<TokenCache>,
     /// The names of the members that hold parts of the model.
     pub(super) lenders: Option<String>,
+    /// Notified when a request has ended after a long silence of the server.
+    pub(super) timeouts: Notify,
 }
 
 /// A model with an attached agent. It may not be loaded.

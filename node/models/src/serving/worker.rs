@@ -30,6 +30,8 @@ const CRASH_NOTICE: Duration = Duration::from_secs(3);
 /// llama.cpp looks for a closed connection once a second. Until then, the request's tokens stay in
 /// its cache.
 const ABORT_NOTICE: Duration = Duration::from_millis(1_500);
+/// A request that its client gives up after this much silence counts like one that has timed out.
+const CLIENT_TIMEOUT_MS: u64 = 30_000;
 
 /// One call of the agent.
 struct Request {
@@ -219,16 +221,22 @@ impl Request {
             has_sent: AtomicBool::new(false),
             runtime: Handle::current(),
         };
-        let server = Arc::clone(server);
+        let asked_at = monotonic();
+        let asked = Arc::clone(server);
         let offer = Arc::clone(&self.offer);
         let outcome = blocking(move || {
             (
-                server.client.answer(&offer, &exchange),
+                asked.client.answer(&offer, &exchange),
                 exchange.has_sent.into_inner(),
             )
         })
         .await;
+
         if outcome.0.is_err() {
+            let silent_ms = monotonic().since_ms(asked_at.max(server.client.last_output()));
+            if silent_ms >= self.limit.0.min(CLIENT_TIMEOUT_MS) {
+                server.timeouts.notify_one();
+            }
             spawn("model-abort", async move {
                 sleep(ABORT_NOTICE).await;
                 drop(tokens);

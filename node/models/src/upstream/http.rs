@@ -52,6 +52,8 @@ pub(super) struct Upstream {
     /// At most one client per slot. Each request has its own, because ureq can interrupt only a
     /// whole client.
     idle: Mutex<Vec<Agent>>,
+    /// The monotonic time at which the model last produced a part of an answer.
+    last_output: Mutex<TimeMs>,
 }
 
 /// What a request waits for. Only the server's silence is limited, never the duration of an answer.
@@ -133,7 +135,12 @@ impl Upstream {
         Self {
             address,
             idle: Mutex::default(),
+            last_output: Mutex::new(TimeMs(0)),
         }
+    }
+
+    pub(super) fn last_output(&self) -> TimeMs {
+        *self.last_output.lock()
     }
 
     /// Posts `body`, and passes the answer to `sink` as it arrives. An error status is an answer
@@ -152,7 +159,11 @@ impl Upstream {
         let is_reused = idle.is_some();
         let http = idle.unwrap_or_else(|| self.address.client(None));
         let progress = Mutex::new(Progress::Asked(monotonic()));
-        let mut timed_sink = |head, bytes: &[u8]| {
+        let mut timed_sink = |head: Head, bytes: &[u8]| {
+            // A server can refuse a request or count its tokens although its model hangs.
+            if head.is_success() && endpoint.info().bills_prompt {
+                *self.last_output.lock() = monotonic();
+            }
             *progress.lock() = Progress::InSink;
             let result = sink(head, bytes);
             *progress.lock() = Progress::Resumed(monotonic());

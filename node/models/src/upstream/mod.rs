@@ -14,7 +14,8 @@ mod text;
 use std::collections::BTreeMap;
 
 use mesh30k_api::work::{DoneRequest, FailRequest, text_of};
-use mesh30k_ledger::types::SpanMs;
+use mesh30k_ledger::types::{SpanMs, TimeMs};
+use mesh30k_runtime::clock::monotonic;
 use mesh30k_tasks_core::attached::{Offer, OfferKind};
 use mesh30k_tasks_core::json::{error_text, parse_untrusted};
 use mesh30k_tasks_core::models::{
@@ -60,6 +61,23 @@ pub trait Call: Sync {
     fn send(&self, head: Option<Head>, bytes: &[u8]) -> Result<(), FailRequest>;
 }
 
+/// A call with this time limit, whose answer nobody reads.
+struct Probe(SpanMs);
+
+impl Call for Probe {
+    fn limit(&self) -> SpanMs {
+        self.0
+    }
+
+    fn is_over(&self) -> bool {
+        false
+    }
+
+    fn send(&self, _: Option<Head>, _: &[u8]) -> Result<(), FailRequest> {
+        Ok(())
+    }
+}
+
 /// One model on a server.
 pub struct Model {
     /// The server's name for the model.
@@ -96,6 +114,32 @@ impl Model {
             usage: text.usage,
             ..DoneRequest::new(text.content.into_bytes())
         })
+    }
+
+    /// Returns the monotonic time at which the model last produced a part of any answer.
+    pub(crate) fn last_output(&self) -> TimeMs {
+        self.upstream.last_output()
+    }
+
+    /// Sends the smallest request that runs the model. Returns whether that request and all others
+    /// got nothing for `limit`. Blocks.
+    pub(crate) fn is_silent_for(&self, limit: SpanMs) -> bool {
+        let (endpoint, request) = match self.kind {
+            Some(ModelKind::Chat) | None => (
+                Endpoint::Chat,
+                json!({ "messages": [{ "role": "user", "content": "Hi" }], "max_tokens": 1 }),
+            ),
+            Some(ModelKind::Embedding) => (Endpoint::Embeddings, json!({ "input": "Hi" })),
+            Some(ModelKind::Reranker) => (
+                Endpoint::Rerank,
+                json!({ "query": "Hi", "documents": ["Hi"] }),
+            ),
+        };
+
+        let begun = monotonic();
+        let answer = self.proxy(endpoint, request.to_string().as_bytes(), &Probe(limit));
+        let has_timed_out = answer.is_err() && monotonic().since_ms(begun) >= limit.0;
+        has_timed_out && self.last_output() < begun
     }
 
     /// Returns the body for the server: `request` with the server's name for the model, and with
@@ -438,6 +482,33 @@ pub(crate) mod tests {
             is_llama_cpp: true,
             upstream,
         }
+    }
+
+    #[test]
+    fn server_is_silent_only_if_it_answers_no_request() {
+        let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+        let address = Address::new(&listener.local_addr().unwrap().to_string(), None);
+        let model = Model {
+            upstream: Upstream::new(address),
+            ..vanished()
+        };
+        // The server leaves the probe in its queue, and answers another request.
+        let _connections = thread::scope(|scope| {
+            let probe = scope.spawn(|| model.is_silent_for(SpanMs(2_000)));
+            let queued = listener.accept().unwrap();
+            let other = scope.spawn(|| model.is_silent_for(SpanMs(60_000)));
+            let (mut answered, _) = listener.accept().unwrap();
+            answered.read_exact(&mut [0]).unwrap();
+            answered
+                .write_all(b"HTTP/1.1 200 OK\r\ncontent-length: 2\r\n\r\n{}")
+                .unwrap();
+            assert!(!other.join().unwrap());
+            assert!(!probe.join().unwrap());
+            (queued, answered)
+        });
+
+        assert!(model.is_silent_for(SpanMs(100)));
+        assert!(!vanished().is_silent_for(SpanMs(60_000)));
     }
 
     fn is_retryable(model: &Model, input: &str) -> bool {

@@ -169,6 +169,28 @@ fn model_is_loaded_on_demand_and_survives_crashes() {
     failed_loads_are_explained_and_free_their_slots(&ana, &hub);
 }
 
+#[test]
+fn server_that_stops_answering_is_restarted_but_a_slow_one_is_kept() {
+    let ana = Member::init("ana");
+    let hub = Hub::start(&ana.shell);
+    ends(hub.model(&ana.shell, "add tiny.gguf"), 0, "Added tiny");
+    ends(
+        hub.model(&ana.shell, "serve tiny --timeout 5s"),
+        0,
+        "tiny answered",
+    );
+    let (server, _) = llama_server(&ana);
+
+    ask(&ana, "tiny", "#stall=0").unwrap_err();
+    ask(&ana, "tiny", "Hello").unwrap();
+    assert_eq!(llama_server(&ana).0, server);
+
+    ask(&ana, "tiny", "#wedge").unwrap_err();
+    wait_for_exit(server);
+    ask(&ana, "tiny", "Hello").unwrap();
+    ana.prints("model logs tiny", "answered nothing for");
+}
+
 fn fifty_requests_share_one_load(member: &Member) {
     let home = member.shell.home();
     fs::write(home.join(HOLD_FILE), "").unwrap();
