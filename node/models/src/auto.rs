@@ -4,8 +4,14 @@
 //! works for every endpoint. A request that names no model gets the list of `auto`, which must then
 //! have exactly one model.
 
+use std::collections::BTreeSet;
+
 use mesh30k_api::models::ModelRow;
-use mesh30k_tasks_core::models::{AUTO, Endpoint, RequestNeeds, check_request_size, is_virtual};
+use mesh30k_ledger::types::Hash;
+use mesh30k_tasks_core::models::{
+    AUTO, Endpoint, RequestNeeds, agent_name_of, check_request_size, is_virtual,
+};
+use mesh30k_types::agent_name::AgentName;
 use mesh30k_types::failure::{Failure, FailureCode};
 use serde_json::json;
 
@@ -42,6 +48,37 @@ impl Gateway {
         let mut rows = self.models().list().await;
         rows.retain(|row| selection.allows(row) && row.model.may_chat());
         Ok(rows)
+    }
+
+    /// Returns the models that may answer a chat request to `model`, each with the hash of its
+    /// file. A server that its owner runs names no file.
+    ///
+    /// # Errors
+    /// Fails like [`Self::servers_of`].
+    pub async fn files_of(
+        &self,
+        model: &str,
+    ) -> Result<BTreeSet<(AgentName, Option<Hash>)>, Failure> {
+        let servers = self.servers_of(model).await?;
+        let listed = self.models().catalog().current()?;
+        let listed_file = |name: AgentName| listed.models.get(&name).map(|it| it.blob.hash);
+        let own_if_public = self.models().own_account_if_public();
+
+        let mut files = BTreeSet::new();
+        for server in servers {
+            // The list of servers may be older than a replacement, but the ledger is not.
+            let follows_listing = own_if_public.is_none_or(|own| own == server.owner);
+            let file = listed_file(server.name).filter(|_| follows_listing);
+            files.insert((server.name, file.or(server.model.file)));
+        }
+
+        // A name still stands for its file while its hosts are offline.
+        if files.is_empty()
+            && let Ok(name) = agent_name_of(model)
+        {
+            files.insert((name, listed_file(name)));
+        }
+        Ok(files)
     }
 
     /// Returns the servers among which a virtual model chooses. They include one that would refuse

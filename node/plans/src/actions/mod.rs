@@ -12,10 +12,13 @@ mod output;
 mod storage;
 pub(crate) mod task;
 
+use std::collections::BTreeSet;
+
 use mesh30k_ledger::types::Hash;
 use mesh30k_plans_core::action::{Action, Hazard};
 use mesh30k_plans_core::interpreter::Call;
 use mesh30k_plans_core::value::{Fields, Value};
+use mesh30k_types::agent_name::AgentName;
 use mesh30k_types::failure::Failure;
 use mesh30k_types::job::ENGINE_VERSION;
 use serde_json::{Value as Json, json};
@@ -70,17 +73,31 @@ pub(crate) fn is_at_most_once(action: &Action) -> bool {
     action.hazard == Hazard::High && Kind::of(action) != Some(Kind::Native)
 }
 
-/// Returns the key under which a later run may reuse a call's result, or `None` if the call must
-/// always be made.
+/// Returns the key under which a later run may reuse a program's result. Other calls have none.
 pub(crate) fn reuse_key(call: &Call) -> Option<Hash> {
-    let variant = match Kind::of(&call.action)? {
-        _ if call.arguments.get("cache") == Some(&Value::Bool(false)) => return None,
-        Kind::Wasm => json!(ENGINE_VERSION),
-        // A model's answers vary, and a plan that repeats a prompt wants another answer.
-        // An answer that fails a `check` must not come back in every later run.
-        Kind::Model if !call.is_checked => json!(call.id),
-        _ => return None,
-    };
+    if Kind::of(&call.action) != Some(Kind::Wasm) {
+        return None;
+    }
+    cache_key(call, &json!(ENGINE_VERSION))
+}
+
+/// Like [`reuse_key`], for a call to a model. `files` has the models that may answer it now.
+pub(crate) fn answer_reuse_key(
+    call: &Call,
+    files: &BTreeSet<(AgentName, Option<Hash>)>,
+) -> Option<Hash> {
+    // An answer that fails a `check` must not come back in every later run.
+    if call.is_checked {
+        return None;
+    }
+    // A model's answers vary, and a plan that repeats a prompt wants another answer.
+    cache_key(call, &json!([call.id, files]))
+}
+
+fn cache_key(call: &Call, variant: &Json) -> Option<Hash> {
+    if call.arguments.get("cache") == Some(&Value::Bool(false)) {
+        return None;
+    }
     Some(digest(
         &json!([call.action.name, call.action.version, variant]),
         &call.arguments,
@@ -211,7 +228,7 @@ mod tests {
     }
 
     #[test]
-    fn programs_are_reused_by_content_and_models_by_position() {
+    fn programs_are_reused_by_content_and_models_by_position_and_file() {
         let key = |action, id, input: Value| reuse_key(&call(action, id, &[("stdin", input)]));
         let text = Value::text("a");
         let file = Value::File(BlobRef::of(b"a"));
@@ -223,21 +240,24 @@ mod tests {
             key("wasm.run", "x", text.clone()),
             key("wasm.run", "x", Value::text("b"))
         );
-        assert_ne!(
-            key("model.ask", "x#1", text.clone()),
-            key("model.ask", "x#2", text.clone())
-        );
         assert_eq!(key("agent.ask", "x", text), None);
-        assert_eq!(
-            reuse_key(&Call {
-                is_checked: true,
-                ..call("model.ask", "x", &[])
-            }),
-            None
-        );
         assert_eq!(
             reuse_key(&call("wasm.run", "x", &[("cache", Value::Bool(false))])),
             None
         );
+
+        let answer_key = |call: &Call, file: &[u8]| {
+            let model = ("tuned".parse().unwrap(), Some(Hash::of(file)));
+            answer_reuse_key(call, &BTreeSet::from([model]))
+        };
+        let first = call("model.ask", "x#1", &[]);
+        let second = call("model.ask", "x#2", &[]);
+        assert_ne!(answer_key(&first, b"old"), answer_key(&second, b"old"));
+        assert_ne!(answer_key(&first, b"old"), answer_key(&first, b"new"));
+        let checked = Call {
+            is_checked: true,
+            ..first
+        };
+        assert_eq!(answer_key(&checked, b"old"), None);
     }
 }

@@ -7,7 +7,6 @@ use std::sync::Arc;
 use mesh30k_blobs::Lease;
 use mesh30k_ledger::features::freeze::FreezeRecord;
 use mesh30k_ledger::types::{Hash, Scope};
-use mesh30k_plans_core::interpreter::Call;
 use mesh30k_plans_core::value::Value;
 use mesh30k_tasks_core::placement::PlacementError;
 use mesh30k_types::failure::Failure;
@@ -15,7 +14,7 @@ use parking_lot::Mutex;
 
 use super::cache::Cache;
 use super::stored_run::StoredRun;
-use crate::actions::{Output, reuse_key};
+use crate::actions::Output;
 use crate::services::Services;
 
 /// The directory of the results that later runs may reuse, in the data directory.
@@ -80,18 +79,17 @@ impl Context {
         Ok(())
     }
 
-    /// Makes a call's result durable, and offers it to later runs.
-    pub(super) fn keep(&self, call: &Call, output: Output) -> Result<Output, Failure> {
+    /// Makes a call's result durable, and offers it to later runs if it has a reuse key.
+    pub(super) fn keep(&self, key: Option<Hash>, output: Output) -> Result<Output, Failure> {
         self.sync(&output.leases)?;
-        if let Some(key) = reuse_key(call) {
+        if let Some(key) = key {
             self.cache.lock().insert(key, output.value.clone());
         }
         Ok(output)
     }
 
-    /// Returns the result of an equal call, if its blobs still exist.
-    pub(super) fn reuse(&self, call: &Call) -> Option<Output> {
-        let key = reuse_key(call)?;
+    /// Returns the result that was kept under `key`, if its blobs still exist.
+    pub(super) fn reuse(&self, key: Hash) -> Option<Output> {
         let mut leases = Vec::new();
         let value = self.cache.lock().get(key)?;
         if !self.lease(&value, &mut leases) {

@@ -21,7 +21,7 @@ use super::driver::Driver;
 use super::message::{Bill, Lane, Message, Report, Verdict};
 use super::task::Followed;
 use super::worker::Worker;
-use crate::actions::{Kind, Output, delivery_key, describe, is_at_most_once, task};
+use crate::actions::{Kind, Output, delivery_key, describe, is_at_most_once, reuse_key, task};
 
 /// Maximum number of calls in one task. One journal record lists them all.
 const CALLS_MAX: usize = 10_000;
@@ -281,7 +281,9 @@ impl Driver {
                     Topic::Text
                 };
                 self.ask(Request::Call(call), topic, text.unwrap_or_default(), show);
-            } else if let Some(output) = self.worker.context.reuse(&call) {
+            } else if let Some(output) =
+                reuse_key(&call).and_then(|key| self.worker.context.reuse(key))
+            {
                 self.on_verdict(call, Verdict::Reused(output));
             } else {
                 let key =

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use mesh30k_ledger::types::Hash;
 use mesh30k_plans_core::interpreter::Call;
 use mesh30k_plans_core::record::{Demand, Intent};
 use mesh30k_plans_core::value::Value;
@@ -9,7 +10,7 @@ use mesh30k_plans_core::value::Value;
 use super::message::{Bill, Report, Verdict};
 use super::worker::Worker;
 use crate::actions::event::{self, RequestError};
-use crate::actions::{Kind, Output, model};
+use crate::actions::{Kind, Output, answer_reuse_key, model};
 use crate::services::blocking;
 
 impl Worker {
@@ -17,6 +18,15 @@ impl Worker {
         let services = &self.context.services;
         let kind = Kind::of(&call.action);
         self.reattached(|| self.has_servers(&call)).await;
+
+        let key = self.reuse_key(&call).await;
+        if let Some(key) = key {
+            let context = Arc::clone(&self.context);
+            if let Some(output) = blocking(move || context.reuse(key)).await {
+                return Report::of([call], &Verdict::Reused(output), None);
+            }
+        }
+
         let quote = if kind == Some(Kind::Model) {
             model::quote(services, &call).await
         } else {
@@ -81,14 +91,28 @@ impl Worker {
                 Report::of([call], &Verdict::Finished(Err(failure)), bill)
             }
             Ok(value) => {
+                // After a replacement during the call, either file may have answered.
+                let later_key = self.reuse_key(&call).await;
+                let key = key.filter(|_| key == later_key);
                 let context = Arc::clone(&self.context);
                 blocking(move || {
-                    let outcome = context.keep(&call, Output { value, ..output });
+                    let outcome = context.keep(key, Output { value, ..output });
                     Report::of([call], &Verdict::Finished(outcome), bill)
                 })
                 .await
             }
         }
+    }
+
+    /// Returns the key of a model's answer, for the files that its name stands for now.
+    async fn reuse_key(&self, call: &Call) -> Option<Hash> {
+        if Kind::of(&call.action) != Some(Kind::Model) {
+            return None;
+        }
+        let gateway = &self.context.services.gateway;
+        // The quote reports a lookup that fails.
+        let files = Box::pin(gateway.files_of(model::name(call))).await.ok()?;
+        answer_reuse_key(call, &files)
     }
 
     /// Returns whether the model of a call is served, or else whether this node's agents are all

@@ -21,7 +21,7 @@ use tokio::time::sleep;
 use super::context::Context;
 use super::message::{Bill, Report, Verdict};
 use super::worker::{POLL, Worker};
-use crate::actions::{Output, StorageBudget, is_at_most_once, native, task};
+use crate::actions::{Output, StorageBudget, is_at_most_once, native, reuse_key, task};
 use crate::services::{blocking, now};
 
 /// Looking for new results takes time for each part, so a large task waits this long per part
@@ -412,14 +412,8 @@ fn verdict(
     let output = archive
         .map_err(Failure::from)
         .and_then(|it| task::output(&context.services, call, &it, &StorageBudget::default()));
-    let keep = |output: Output| {
-        if is_trusted {
-            context.keep(call, output)
-        } else {
-            context.sync(&output.leases).map(|()| output)
-        }
-    };
-    match output.and_then(keep) {
+    let key = reuse_key(call).filter(|_| is_trusted);
+    match output.and_then(|output| context.keep(key, output)) {
         Ok(output) if result.run.is_none() => Verdict::Reused(output),
         Err(failure) if is_effect(call) && result.exit.code() == 0 => Verdict::Unknown(format!(
             "it has succeeded, but its result is lost: {failure}"

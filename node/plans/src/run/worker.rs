@@ -58,7 +58,7 @@ impl Worker {
                 &call,
                 files::RESULT_BYTES_MAX,
             );
-            let verdict = Verdict::Finished(output.and_then(|output| context.keep(&call, output)));
+            let verdict = Verdict::Finished(output.and_then(|output| context.keep(None, output)));
             Report::of([call], &verdict, None)
         })
         .await
