@@ -11,7 +11,10 @@ mod env;
 mod hub;
 mod inspect;
 mod list;
+mod publication;
 mod remove;
+mod replace;
+mod rollback;
 mod serve;
 mod set;
 mod settings;
@@ -32,7 +35,10 @@ const ADD_HELP: &str = "Examples:
   mesh30k model add gemma3-00001-of-00002.gguf --projector mmproj-f16.gguf
   mesh30k model add hf:Qwen/Qwen3-8B-GGUF:Q4_K_M --name qwen3-8b
   mesh30k model add tuned-v2.gguf --name tuned --replace
+  mesh30k model add tuned-v3.gguf --name tuned --replace --check lab
 
+With --check, the old file keeps answering until the new one has passed. If it
+does not pass, the exit code is 1. `mesh30k model rollback` undoes a replacement.
 Repeat the command to resume an interrupted download.
 Every node of the mesh can download the model.
 HF_TOKEN gives access to gated repositories, and HF_ENDPOINT selects a mirror.";
@@ -109,6 +115,12 @@ pub(crate) enum Model {
         /// The model's name.
         name: String,
     },
+    /// Give a model's name back to the file that it had before its last replacement.
+    #[command(after_help = "Example: mesh30k model rollback tuned")]
+    Rollback {
+        /// The model's name.
+        name: String,
+    },
     /// Remove a model from the mesh, and its files from the members' disks.
     #[command(after_help = "Example: mesh30k model remove tuned")]
     Remove {
@@ -135,6 +147,7 @@ impl Model {
                 follow,
             ),
             Self::Unload { name } => unload(session, &name),
+            Self::Rollback { name } => rollback::run(session, &name),
             Self::Remove { name } => remove::run(session, &name),
             Self::Stop => serve::stop(session),
         }

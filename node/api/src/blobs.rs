@@ -64,7 +64,8 @@ pub struct BlobPin {
     pub allowed_accounts: Vec<AccountId>,
     /// The market listings whose buyers may read the blob, at most 16.
     pub listings: Vec<Hash>,
-    /// The listing of a model. The node deletes the blob when that model is removed or replaced.
+    /// The listing of a model. The node deletes the blob when that model is removed, or has been
+    /// replaced twice.
     pub until_unlisted: Option<Hash>,
 }
 

@@ -25,6 +25,7 @@ async fn list(
         .rows
         .iter()
         .filter_map(|row| ModelListing::of(row.id, &row.record))
+        .filter(|file| !file.is_candidate())
         .collect();
     let list = state
         .member()?

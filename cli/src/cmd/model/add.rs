@@ -3,25 +3,24 @@
 use std::io::Write as _;
 use std::path::Path;
 
-use anyhow::{Context as _, Result, bail, ensure};
+use anyhow::{Context as _, Result, ensure};
 use clap::Args;
-use mesh30k_api::blobs::BlobPin;
+use mesh30k_api::models::ModelKind;
 use mesh30k_api::routes;
 use mesh30k_client::ApiClient;
-use mesh30k_ledger::features::market::{Content, Item, ListingTerms};
-use mesh30k_ledger::operation::{Operation, Publish};
-use mesh30k_ledger::types::{Hash, Uftns};
 use mesh30k_models::files::{
     FileSet, Header, ModelListing, description, parts_of, stem, valid_name,
 };
 use mesh30k_types::blob::{BlobRef, Tree};
 
+use super::check::open_set;
 use super::download::{Checksum, Download, check_disks};
 use super::hub::{Hub, HubFile, HubModel, Projector, hub_address};
 use super::inspect::{Input, combine, inspect};
+use super::publication::{Publication, listing_operation};
 use super::remove::check_may_close;
+use super::replace;
 use super::stored::{self, check_room};
-use crate::cmd::node::blob::add_once;
 use crate::exit::UsageError;
 use crate::output::note;
 use crate::render::Output;
@@ -41,6 +40,10 @@ pub(crate) struct AddArgs {
     /// Replace the model that has this name. Only its publisher or an operator may.
     #[arg(long)]
     replace: bool,
+    /// Replace the model only if the new file does at least as well on this set: the name of one
+    /// that `model check` has saved, or a .jsonl file.
+    #[arg(long, value_name = "SET", requires = "replace")]
+    check: Option<String>,
     /// The model's licence [default: the one that the repository or the file states]
     #[arg(long, alias = "license")]
     licence: Option<String>,
@@ -65,26 +68,62 @@ struct Added {
 impl AddArgs {
     pub(super) fn run(self, session: &Session) -> Result<Output> {
         let node = session.home_node()?;
+        // A mistake in the set should show before a long transfer.
+        let set = self.check.as_deref().map(|set| open_set(session, set));
+        let set = set.transpose()?;
+
         let mut added = match hub_address(&self.source)? {
             Some(address) => self.download(session, &node, &address)?,
             None => self.upload(session, &node)?,
         };
         added.header.licence = self.licence.clone().or(added.header.licence);
         let blob = root_of(&node, &added.files)?;
-        let holder = stored::named(session, &node, &added.name)?;
+        let publication = Publication {
+            about: description(
+                &added.header,
+                &added.source,
+                added.sha256.as_deref(),
+                &added.files,
+            ),
+            name: added.name,
+            blob,
+            is_directory: added.files.is_directory(),
+        };
+
+        let holder = stored::named(session, &node, &publication.name)?;
+        let replaced = holder.as_ref().filter(|holder| holder.blob != blob);
+        if let Some(replaced) = replaced {
+            self.check_may_replace(session, &node, replaced)?;
+        }
+
         let account = session.sender(NODE_KEY)?.0;
-        let model = match &holder {
+        let model = match (&holder, set) {
             // Another member has added this file already. This node becomes one more source.
-            Some(holder) if holder.blob == blob && holder.seller != account && !self.replace => {
-                pin(&node, &added, blob, holder.listing, || Ok(()))?;
+            (Some(holder), _)
+                if holder.blob == blob && holder.seller != account && !self.replace =>
+            {
+                publication.pin(&node, holder.listing, || Ok(()))?;
                 holder.clone()
             }
-            Some(holder) if holder.blob != blob => {
-                self.check_may_replace(session, &node, holder)?;
-                publish(session, &node, &added, blob)?
+            (Some(holder), Some(_)) if holder.blob == blob => {
+                note(format_args!(
+                    "{} has this file already, so nothing is checked.",
+                    holder.name
+                ));
+                publication.publish(session, &node, Some(holder))?
             }
-            _ => publish(session, &node, &added, blob)?,
+            (_, Some(set)) => {
+                let kind = added.header.kind();
+                let refusal = format!(
+                    "--check needs a chat model, but this file is {}",
+                    kind.with_article()
+                );
+                ensure!(kind == ModelKind::Chat, UsageError(refusal));
+                replace::after_check(session, &node, &publication, replaced, set)?
+            }
+            (_, None) => publication.publish(session, &node, holder.as_ref())?,
         };
+
         let mut out = Output::new(&model);
         let ModelListing {
             name,
@@ -102,10 +141,10 @@ impl AddArgs {
             "Added {name}, {kind}, as listing {}: {bytes}, licence {licence}.",
             listing.short()
         ));
-        match holder.filter(|holder| holder.listing != *listing) {
+        match replaced {
             Some(old) => out.hint(format_args!(
-                "It replaces listing {}. New requests get the new file, and each node deletes the \
-                 old one.",
+                "It replaces listing {}. New requests get the new file. To go back, run \
+                 `mesh30k model rollback {name}`.",
                 old.listing.short()
             )),
             None => out
@@ -218,13 +257,13 @@ impl AddArgs {
         } = hub.find(&address.parse()?, projector)?;
         let name = self.name_of(&source)?;
         // Fail before a long download if the listing could not be paid.
-        let trial = publication(
+        let trial = listing_operation(
             node,
             BlobRef::of(source.as_bytes()),
             "no model has this name",
             String::new(),
         )?;
-        session.refuse_if_rejected(NODE_KEY, &Operation::Publish(trial))?;
+        session.refuse_if_rejected(NODE_KEY, &trial)?;
         let checksums = files.try_map(|file| anyhow::Ok(file.sha256.clone()))?;
         let bytes = files
             .iter()
@@ -258,111 +297,6 @@ fn root_of(node: &ApiClient, files: &FileSet<BlobRef>) -> Result<BlobRef> {
         [only] if files.projector.is_none() => Ok(only),
         _ => Ok(node.put_blob_bytes(&Tree::new(files.entries())?.to_bytes())?),
     }
-}
-
-/// Creates or updates the listing of the files. The ledger closes the listing that had their name.
-fn publish(
-    session: &Session,
-    node: &ApiClient,
-    added: &Added,
-    blob: BlobRef,
-) -> Result<ModelListing> {
-    let Added {
-        name,
-        files,
-        header,
-        source,
-        sha256,
-    } = added;
-    let publish = publication(
-        node,
-        blob,
-        name,
-        description(header, source, sha256.as_deref(), files),
-    )?;
-    let id = publish.item.listing_id(&session.sender(NODE_KEY)?.0);
-    // An account has one listing for each file, so a second name would silently end the first.
-    if let Some(earlier) =
-        stored::by_id(node, &id.to_string()).filter(|earlier| earlier.name != *name)
-    {
-        bail!(UsageError(format!(
-            "this file is already the model {0}; use that name, or first run \
-             `mesh30k model remove {0}`",
-            earlier.name
-        )));
-    }
-    let op = Operation::Publish(publish);
-    session.refuse_if_rejected(NODE_KEY, &op)?;
-    pin(node, added, blob, id, || {
-        if let Some(outcome) = session.submit(NODE_KEY, op)?.and_then(|row| row.outcome) {
-            note(outcome);
-        }
-        Ok(())
-    })?;
-    stored::by_id(node, &id.to_string()).context("the listing changed; try again")
-}
-
-/// Shares the files for the listing `id`, which `open` opens. The node deletes them when that
-/// listing is closed, unless the owner had pinned them.
-fn pin(
-    node: &ApiClient,
-    added: &Added,
-    blob: BlobRef,
-    id: Hash,
-    open: impl FnOnce() -> Result<()>,
-) -> Result<()> {
-    let hash = blob.hash.to_string();
-    let earlier = node.blob(&hash)?.pin;
-    let is_owners = earlier
-        .as_ref()
-        .is_some_and(|pin| pin.until_unlisted.is_none());
-    let mut pin = BlobPin {
-        name: added.name.clone(),
-        is_directory: added.files.is_directory(),
-        is_public: true,
-        // The listing may still be closed, if the model was removed earlier.
-        until_unlisted: None,
-        ..earlier.unwrap_or_default()
-    };
-    add_once(&mut pin.listings, id);
-    node.pin_blob(&hash, &pin)?;
-    let opened = open();
-    // This also follows a failure, because a pin without a listing would pass for the owner's.
-    if !is_owners {
-        node.pin_blob(
-            &hash,
-            &BlobPin {
-                until_unlisted: Some(id),
-                ..pin
-            },
-        )?;
-    }
-    opened
-}
-
-/// Returns the operation that lists a file for free.
-fn publication(node: &ApiClient, blob: BlobRef, name: &str, about: String) -> Result<Publish> {
-    let here = node
-        .status()?
-        .node
-        .context("the node is not registered yet; see `mesh30k doctor not-ready`")?;
-    let title = name.to_owned();
-    let price = Uftns::ZERO;
-    Ok(Publish {
-        item: Item::Model(Content {
-            hash: blob.hash,
-            size: blob.size,
-        }),
-        terms: ListingTerms {
-            title,
-            about,
-            price,
-            stock: 0,
-            royalty_ppm: 0,
-            node: Some(here),
-        },
-        parents: Vec::new(),
-    })
 }
 
 fn store(node: &ApiClient, inputs: &FileSet<Input>) -> Result<FileSet<BlobRef>> {

@@ -22,6 +22,7 @@ use crate::session::{NODE_KEY, Session};
 const PROGRESS_INTERVAL: Duration = Duration::from_millis(500);
 
 /// Returns the best rated models, at most 500, whose name or description contains all `words`.
+/// Candidates are left out.
 pub(super) fn search(
     node: &ApiClient,
     words: &str,
@@ -45,6 +46,7 @@ pub(super) fn search(
         .rows
         .iter()
         .filter_map(|row| ModelListing::of(row.id, &row.record))
+        .filter(|model| !model.is_candidate())
         .collect())
 }
 

@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use mesh30k_ledger::query;
 use mesh30k_ledger::state::{StateError, StateRead};
-use mesh30k_ledger::types::{Height, TimeMs};
+use mesh30k_ledger::types::{AccountId, Hash, Height, TimeMs};
 use mesh30k_runtime::clock::monotonic;
 use mesh30k_tasks::Services;
 use mesh30k_tasks_core::models::{RESTART_WAIT_MS, agent_name_of};
@@ -28,7 +28,10 @@ pub(crate) struct Catalog {
 /// The listings at one block.
 pub(crate) struct Snapshot {
     pub(crate) height: Height,
+    /// It includes the candidates, under their temporary names.
     pub(crate) models: BTreeMap<AgentName, ModelListing>,
+    /// The file that each model had before its last replacement.
+    pub(crate) previous: Vec<ModelListing>,
 }
 
 /// What has recently happened to a name.
@@ -55,17 +58,20 @@ impl Catalog {
     pub(crate) fn current(&self) -> Result<Arc<Snapshot>, StateError> {
         let mut cache = self.cache.lock();
         self.services.ledger.reader().read(|state| {
-            let height = query::tip(state)?.height;
+            let tip = query::tip(state)?;
             if let Some(latest) = cache
                 .latest
                 .as_ref()
-                .filter(|latest| latest.height == height)
+                .filter(|latest| latest.height == tip.height)
             {
                 return Ok(Arc::clone(latest));
             }
+
+            let models = self.read(state, tip.time)?;
             let snapshot = Arc::new(Snapshot {
-                height,
-                models: self.read(state)?,
+                height: tip.height,
+                previous: previous_files(state, &models)?,
+                models,
             });
             cache.replace(Arc::clone(&snapshot), monotonic());
             Ok(snapshot)
@@ -80,12 +86,16 @@ impl Catalog {
             .map(|(change, _)| change))
     }
 
-    fn read(&self, state: &dyn StateRead) -> Result<BTreeMap<AgentName, ModelListing>, StateError> {
+    fn read(
+        &self,
+        state: &dyn StateRead,
+        now: TimeMs,
+    ) -> Result<BTreeMap<AgentName, ModelListing>, StateError> {
         let mut models = BTreeMap::new();
         // With a limit, one member's listings could push out the others'. Each member's share of
         // the state bounds them.
         for (id, record) in query::models(state, &self.services.account(), usize::MAX)? {
-            let Some(model) = ModelListing::of(id, &record) else {
+            let Some(model) = ModelListing::of(id, &record).filter(|it| !it.is_expired(now)) else {
                 continue;
             };
             let Ok(name) = agent_name_of(&model.name) else {
@@ -99,7 +109,55 @@ impl Catalog {
                 models.insert(name, model);
             }
         }
+
+        // A host that serves a model by name also loads its candidates.
+        let mut untrusted = Vec::new();
+        for (name, candidate) in models.iter().filter(|(_, model)| model.is_candidate()) {
+            let holder = agent_name_of(candidate.final_name())
+                .ok()
+                .and_then(|name| models.get(&name));
+            if let Some(holder) = holder
+                && !may_replace(state, candidate.seller, holder)?
+            {
+                untrusted.push(*name);
+            }
+        }
+        models.retain(|name, _| !untrusted.contains(name));
         Ok(models)
+    }
+}
+
+/// Returns whether `account` has added a model, or is an operator of a private mesh.
+fn may_replace(
+    state: &dyn StateRead,
+    account: AccountId,
+    model: &ModelListing,
+) -> Result<bool, StateError> {
+    if account == model.seller {
+        return Ok(true);
+    }
+    let operators = query::operators(state)?;
+    Ok(query::members(state)?
+        .iter()
+        .any(|member| member.account == account && operators.keys.contains(&member.account_key)))
+}
+
+fn previous_files(
+    state: &dyn StateRead,
+    models: &BTreeMap<AgentName, ModelListing>,
+) -> Result<Vec<ModelListing>, StateError> {
+    let mut files = Vec::new();
+    for id in models.values().filter_map(ModelListing::previous) {
+        let record = query::listing(state, &id)?;
+        files.extend(record.and_then(|record| ModelListing::even_if_closed(id, &record)));
+    }
+    Ok(files)
+}
+
+impl Snapshot {
+    /// Returns whether a model or a candidate has the blob `hash`.
+    pub(crate) fn has_file(&self, hash: Hash) -> bool {
+        self.models.values().any(|model| model.blob.hash == hash)
     }
 }
 

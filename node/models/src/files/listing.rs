@@ -6,8 +6,8 @@ use mesh30k_types::blob::BlobRef;
 
 use super::{FileSet, Header};
 
-/// Three such values and the other fields fit into a listing's description.
-const VALUE_BYTES_MAX: usize = 256;
+/// Three such values, the other fields and a stage fit into a listing's description.
+const VALUE_BYTES_MAX: usize = 224;
 
 /// Returns the description of a model's listing.
 pub fn description(
@@ -40,7 +40,10 @@ pub fn description(
 
 #[cfg(test)]
 mod tests {
+    use mesh30k_ledger::types::TimeMs;
+
     use super::*;
+    use crate::files::Stage;
 
     #[test]
     fn header_cannot_overflow_the_description_or_add_fields() {
@@ -62,8 +65,13 @@ mod tests {
             projector: None,
         };
         let about = description(&header, &text, Some(&"0".repeat(2_000)), &files);
+        let stage = Stage::Candidate {
+            replaces: "n".repeat(80),
+            expires: TimeMs(u64::MAX),
+        };
+        let about = stage.describe(&about);
         assert!(
-            about.len() <= 1_024 && about.lines().count() == 8,
+            about.len() <= 1_024 && about.lines().count() == 10,
             "{about}"
         );
     }

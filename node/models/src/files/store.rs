@@ -1,7 +1,7 @@
 //! Fetches a model's files into the blob store, and deletes them once their listing is closed.
 //!
 //! The pin of such a file names its listing. A pin that the owner has made does not, and is never
-//! removed here.
+//! removed here. The file that a model had before its last replacement stays for a rollback.
 
 use std::sync::Arc;
 
@@ -24,9 +24,18 @@ pub(crate) enum Trust {
     Member,
 }
 
+/// Which of the models' previous files a node keeps.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum KeepPrevious {
+    All,
+    /// Only those that this node has added, because it may have the last copy.
+    Own,
+}
+
 /// Fetches the files unless this node has them, and pins them.
 pub(crate) async fn fetch(
     services: &Arc<Services>,
+    catalog: &Catalog,
     model: &ModelListing,
     trust: Trust,
 ) -> Result<(), Failure> {
@@ -35,7 +44,11 @@ pub(crate) async fn fetch(
     let is_foreign = check_access(services, model, stored.as_ref(), trust)?;
     let mut is_public = false;
     if !stored.is_some_and(|info| info.is_complete && info.replica_for.is_none()) {
-        check_room_to_fetch(services, model).await?;
+        // A spare copy must not keep this node from serving a model.
+        if check_room_to_fetch(services, model).await.is_err() {
+            Box::pin(delete_unlisted(services, catalog, KeepPrevious::Own)).await?;
+            check_room_to_fetch(services, model).await?;
+        }
         tracing::info!(
             model = model.name,
             bytes = model.size_bytes,
@@ -268,25 +281,17 @@ pub fn check_quota(
     )))
 }
 
-/// Returns whether the listing `id` is closed, and no other model has its `blob`.
-fn is_unlisted(
-    services: &Services,
-    catalog: &Catalog,
-    id: Hash,
-    blob: BlobRef,
-) -> Result<bool, StateError> {
-    // A listing that is missing may be in a block that this node does not have yet.
-    let is_closed = services
-        .ledger
-        .reader()
-        .read(|state| query::listing(state, &id))?
-        .is_some_and(|it| !it.is_open);
-    Ok(is_closed
-        && catalog
-            .current()?
-            .models
-            .values()
-            .all(|model| model.blob.hash != blob.hash))
+/// Returns whether the listing `id` is closed, or is that of an expired candidate.
+fn is_closed(services: &Services, id: Hash) -> Result<bool, StateError> {
+    services.ledger.reader().read(|state| {
+        // A listing that is missing may be in a block that this node does not have yet.
+        let Some(record) = query::listing(state, &id)? else {
+            return Ok(false);
+        };
+        let now = query::tip(state)?.time;
+        let is_expired = ModelListing::of(id, &record).is_some_and(|model| model.is_expired(now));
+        Ok(!record.is_open || is_expired)
+    })
 }
 
 /// Deletes what an interrupted [`fetch`] has left of a model, if that was removed or replaced. It
@@ -296,7 +301,7 @@ pub(crate) async fn discard_download(
     catalog: &Catalog,
     model: &ModelListing,
 ) -> Result<(), Failure> {
-    if !is_unlisted(services, catalog, model.listing, model.blob)? {
+    if !is_closed(services, model.listing)? || catalog.current()?.has_file(model.blob.hash) {
         return Ok(());
     }
     services
@@ -306,15 +311,30 @@ pub(crate) async fn discard_download(
         .map_err(|error| Failure::failed(error.to_string()))
 }
 
-/// Deletes the files of removed and replaced models.
-pub(crate) async fn delete_unlisted(services: &Services, catalog: &Catalog) -> Result<(), Failure> {
+/// Deletes the files of removed and replaced models, and of rejected candidates.
+pub(crate) async fn delete_unlisted(
+    services: &Services,
+    catalog: &Catalog,
+    keep: KeepPrevious,
+) -> Result<(), Failure> {
     for (blob, pin) in services.blobs.pins() {
         let Some(id) = pin.until_unlisted else {
             continue;
         };
-        if !is_unlisted(services, catalog, id, blob)? {
+        if !is_closed(services, id)? {
             continue;
         }
+
+        // One snapshot answers both questions, because a rollback swaps the two files.
+        let listed = catalog.current()?;
+        let is_kept = listed.previous.iter().any(|file| {
+            file.blob.hash == blob.hash
+                && (keep == KeepPrevious::All || file.seller == services.account())
+        });
+        if is_kept || listed.has_file(blob.hash) {
+            continue;
+        }
+
         let hash = blob.hash.to_string();
         let outcome = match services.blobs.remove(&hash).await {
             // Another node may be downloading it. With its pin, it is tried again.

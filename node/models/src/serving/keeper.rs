@@ -264,7 +264,14 @@ impl Keeper {
         }
         // Find out before a long download whether the model can fit.
         self.lenders_for(self.spec.listing.size_bytes).await?;
-        store::fetch(&self.shared.services, &self.spec.listing, self.spec.trust).await?;
+        let catalog = self.shared.calls.catalog();
+        store::fetch(
+            &self.shared.services,
+            catalog,
+            &self.spec.listing,
+            self.spec.trust,
+        )
+        .await?;
         let (
             files,
             Footprint {

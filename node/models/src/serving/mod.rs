@@ -68,7 +68,7 @@ use self::room::{Room, can_use_gpus};
 pub use self::settings::{MODELS_MAX, ModelOptions, Service, Settings};
 use crate::calls::Models;
 use crate::files::ModelListing;
-use crate::files::store::{self, Trust};
+use crate::files::store::{self, KeepPrevious, Trust};
 
 /// The shortest and the longest time between two looks for added, replaced and removed models.
 const SCAN_PAUSE_MIN: Duration = Duration::from_millis(250);
@@ -179,7 +179,8 @@ impl Serving {
     /// Fails if the model is not served here, or its files cannot be fetched.
     pub async fn fetch(&self, name: AgentName) -> Result<(), Failure> {
         let spec = self.0.find(name)?.spec().ok_or_else(|| not_served(name))?;
-        store::fetch(&self.0.services, &spec.listing, spec.trust).await
+        let catalog = self.0.calls.catalog();
+        store::fetch(&self.0.services, catalog, &spec.listing, spec.trust).await
     }
 
     /// Lets a model finish its running requests, and unloads it. Returns `false` if some still run
@@ -273,8 +274,11 @@ impl Shared {
         let mut finals = self.services.ledger.reader().finals();
         loop {
             let scanned = async {
+                // A call waits for a new model only if the catalog has seen a block without it.
+                let catalog = self.calls.catalog();
+                catalog.current()?;
                 self.reconcile().await?;
-                store::delete_unlisted(&self.services, self.calls.catalog()).await
+                store::delete_unlisted(&self.services, catalog, KeepPrevious::All).await
             };
             if let Err(failure) = scanned.await {
                 tracing::error!(rate_limited = true, %failure, "cannot update the models of this node");
@@ -295,6 +299,7 @@ impl Shared {
             let Some(spec) = self.spec_of(&name)? else {
                 continue;
             };
+            let is_candidate = spec.listing.is_candidate();
             let failure = self
                 .attach(spec)
                 .await
@@ -308,7 +313,9 @@ impl Shared {
                     "cannot serve a model"
                 );
             }
-            rows.push(ServedModelRow { name, failure });
+            if !is_candidate {
+                rows.push(ServedModelRow { name, failure });
+            }
         }
         // The node remembers its agents across a restart, also those of models that were removed
         // meanwhile.
@@ -334,23 +341,19 @@ impl Shared {
     /// Returns the names of the models that the settings select. Some may not be listed.
     fn selected_names(&self) -> Result<Vec<String>, StateError> {
         let settings = self.settings();
-        Ok(match &settings.service {
-            None => Vec::new(),
-            Some(service) if service.serves_all() => self
-                .calls
-                .catalog()
-                .current()?
-                .models
-                .values()
-                .map(|model| model.name.clone())
-                .collect(),
-            Some(service) => service
-                .names
-                .iter()
-                .chain(service.listings.keys())
-                .cloned()
-                .collect(),
-        })
+        let Some(service) = &settings.service else {
+            return Ok(Vec::new());
+        };
+
+        let mut names = service.names.clone();
+        names.extend(service.listings.keys().cloned());
+        for model in self.calls.catalog().current()?.models.values() {
+            if service.serves_all() || (model.is_candidate() && service.follows(model.final_name()))
+            {
+                names.push(model.name.clone());
+            }
+        }
+        Ok(names)
     }
 
     /// Returns how the model `name` is to be served now, or `None` if it is not.
@@ -368,13 +371,13 @@ impl Shared {
                     .read(|state| query::listing(state, id))?;
                 record.and_then(|record| ModelListing::of(*id, &record))
             }
-            None if service.serves_all() || service.names.iter().any(|it| it == name) => {
+            None => {
                 let listed = self.calls.catalog().current()?;
                 agent_name_of(name)
                     .ok()
                     .and_then(|name| listed.models.get(&name).cloned())
+                    .filter(|listing| service.follows(listing.final_name()))
             }
-            None => None,
         };
         let Some(listing) = listing.filter(|listing| listing.name == name) else {
             return Ok(None);
@@ -383,7 +386,7 @@ impl Shared {
             service.listings.contains_key(name) || listing.seller == self.services.account();
         let options = settings
             .models
-            .get(name)
+            .get(listing.final_name())
             .cloned()
             .unwrap_or_default()
             .for_file(listing.blob.hash);

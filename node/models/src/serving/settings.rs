@@ -109,4 +109,9 @@ impl Service {
     pub fn serves_all(&self) -> bool {
         self.names.is_empty() && self.listings.is_empty()
     }
+
+    /// Returns whether the node serves whichever file has this name, and the candidates for it.
+    pub(super) fn follows(&self, name: &str) -> bool {
+        self.serves_all() || self.names.iter().any(|it| it == name)
+    }
 }

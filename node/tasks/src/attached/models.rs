@@ -2,7 +2,7 @@
 
 use mesh30k_api::work::ModelReport;
 use mesh30k_ledger::types::AgentId;
-use mesh30k_tasks_core::models::ModelInfo;
+use mesh30k_tasks_core::models::{ModelInfo, is_candidate};
 use mesh30k_types::failure::Failure;
 
 use super::attachment::one_line;
@@ -47,13 +47,18 @@ impl Attached {
         self.model(agent)?.parameters
     }
 
-    /// Fails for an embedding model or a reranker, which cannot answer a task. The registry
-    /// has no kinds, so a requester that asked for any model then tries another.
+    /// Fails for an embedding model or a reranker, which cannot answer a task, and for a candidate,
+    /// which must not. The registry has no kinds, so a requester that asked for any model then
+    /// tries another.
     pub(crate) fn check_answers_text(&self, agent: AgentId) -> Result<(), Failure> {
         match self.model(agent) {
             Some(model) if !model.may_chat() => Err(Failure::declined(format!(
                 "{} is not a chat model, so it takes no tasks; call it through the \
                  OpenAI-compatible API",
+                model.id
+            ))),
+            Some(model) if is_candidate(&model.id) => Err(Failure::declined(format!(
+                "{} has not passed its check yet, so it takes no tasks",
                 model.id
             ))),
             _ => Ok(()),

@@ -4,6 +4,7 @@ import contextlib
 import itertools
 import json
 import os
+import subprocess
 import time
 from pathlib import Path
 
@@ -65,6 +66,14 @@ def refused(member, *arguments, words=""):
     assert code > 0 and words in stderr, f"{arguments} ended with {code}: {stderr}"
 
 
+def first_answer(client, model):
+    def is_answered():
+        answer = client.chat(model.name)
+        return not answer.is_refused(404, 503) and answer
+
+    return wait_until("the host answers", is_answered)
+
+
 def refused_commands_change_nothing():
     model = Model("taken")
     other = model.write("B")
@@ -92,6 +101,66 @@ def replacement_under_load_is_atomic():
     publisher.run("model", "remove", model.name)
     model.wait_until_freed(publisher)
     model.wait_until_freed(host)
+
+
+def checked_replacement(model, letter, set_name):
+    return "model", "add", model.write(letter), "--name", model.name, "--replace", "--check", set_name
+
+
+def save_set(model, name, answer, count):
+    """Each answer has one token, so it is the letter of the file."""
+    path = lab.folder / f"{name}.jsonl"
+    path.write_text("".join(json.dumps({"question": f"Who has key {number}?", "answer": answer}) + "\n" for number in range(count)))
+    publisher.run("model", "check", path, "--model", model.name, "--max-tokens", 1)
+
+
+def rejected_candidate_answers_nobody():
+    model = Model("guarded")
+    save_set(model, "keep", "A", 10)
+    save_set(model, "small", "B", 3)
+    save_set(model, "change", "B", 10)
+    listed = set()
+    with asking(clients, model.name) as named, asking(clients, "auto") as chosen:
+        with publisher.spawn(*checked_replacement(model, "Z", "keep"), stderr=subprocess.PIPE) as command:
+            while command.poll() is None:
+                listed |= {row["model"]["id"] for row in json.loads(host.get("/v1/model-servers?all=true"))}
+                listed |= {entry["name"] for entry in json.loads(host.run("model", "list", "--json"))}
+            said = " ".join(command.stderr.read().split())
+    assert command.returncode == 1 and "significantly worse" in said, said
+    assert not [name for name in listed if name.startswith("candidate")], listed
+    same({model.letter_of(answer) for answer in named}, {"A"})
+    assert not [answer for answer in chosen if "Z" in answer.text()]
+    eventually("the candidate is deleted", lambda: [len(model.copies(member)) for member in (publisher, host)], [1, 1])
+
+    code, _, said = publisher.attempt(*checked_replacement(model, "B", "small"))
+    assert code == 1 and "too few to decide" in " ".join(said.split()), said
+    same(model.letter_of(clients[0].chat(model.name)), "A")
+
+    publisher.run(*checked_replacement(model, "B", "change"))
+    for client in clients:
+        same(client.chat(model.name).text(), "BBBB")
+    publisher.run("model", "remove", model.name)
+
+
+def rollback_needs_neither_the_source_nor_the_host():
+    model = Model("undone")
+    refused(publisher, "rollback", model.name, words="never been replaced")
+    for letter in "BC":
+        model.publish(letter, "--replace")
+        same(model.letter_of(clients[0].chat(model.name)), letter)
+    eventually("one previous file is kept", lambda: [len(model.copies(member)) for member in (publisher, host)], [2, 2])
+    refused(host, "rollback", model.name, words="operator")
+
+    for source in lab.folder.glob(f"{model.name}-*.gguf"):
+        source.unlink()
+    host.stop()
+    try:
+        publisher.run("model", "rollback", model.name)
+    finally:
+        host.start()
+    same(model.letter_of(first_answer(clients[0], model)), "B")
+    publisher.run("model", "rollback", model.name)
+    same(model.letter_of(clients[0].chat(model.name)), "C")
 
 
 def removal_under_load_frees_every_disk():
@@ -137,12 +206,7 @@ def host_that_was_offline_catches_up_before_it_answers():
     finally:
         host.start()
     for client in reversed(clients):
-
-        def is_answered():
-            answer = client.chat(replaced.name)
-            return not answer.is_refused(404, 503) and answer
-
-        same(replaced.letter_of(wait_until("the host answers", is_answered)), "B")
+        same(replaced.letter_of(first_answer(client, replaced)), "B")
     removed.wait_until_freed(host)
 
 
@@ -154,6 +218,8 @@ with Lab() as lab:
     check(
         refused_commands_change_nothing,
         replacement_under_load_is_atomic,
+        rejected_candidate_answers_nobody,
+        rollback_needs_neither_the_source_nor_the_host,
         removal_under_load_frees_every_disk,
         removal_spares_a_pinned_file,
         host_that_was_offline_catches_up_before_it_answers,

@@ -32,7 +32,8 @@ use mesh30k_tasks::call_log::CallLog;
 use mesh30k_tasks::engine::Context;
 use mesh30k_tasks_core::caller::{Caller, Payer};
 use mesh30k_tasks_core::models::{
-    Endpoint, MODEL_ID_BYTES_MAX, ModelAddress, Router, check_request_size, large_request_bytes,
+    Endpoint, MODEL_ID_BYTES_MAX, ModelAddress, Router, check_request_size, is_candidate,
+    large_request_bytes,
 };
 use mesh30k_types::failure::{Failure, FailureCode};
 use parking_lot::{Mutex, MutexGuard};
@@ -180,11 +181,11 @@ impl Models {
             .map(|member| member.name)
     }
 
-    /// Returns the reachable agents that serve a model to this node, by model. The list may be 2 s
-    /// old.
+    /// Returns the reachable agents that serve a model to this node, by model. The list has no
+    /// candidates, and may be 2 s old.
     pub async fn list(&self) -> Vec<ModelRow> {
         let mut rows = self.0.directory.list().await;
-        rows.retain(|row| row.model.state != ModelState::Failing);
+        rows.retain(|row| row.model.state != ModelState::Failing && !is_candidate(&row.model.id));
         rows
     }
 
@@ -208,15 +209,22 @@ impl Models {
     /// Like [`Self::list`], with the agents whose model is failing. It asks their hosts now,
     /// instead of using a cache.
     pub async fn list_with_failing(&self) -> Vec<ModelRow> {
+        let mut rows = self.list_with_candidates().await;
+        rows.retain(|row| !is_candidate(&row.model.id));
+        rows
+    }
+
+    /// Like [`Self::list_with_failing`], with the files that are being checked.
+    pub(crate) async fn list_with_candidates(&self) -> Vec<ModelRow> {
         self.0.directory.fresh_list().await
     }
 
-    /// Returns the agents of embedding models and rerankers. They take no tasks, but the registry
-    /// lists them like chat models. The list may be 2 s old.
+    /// Returns the agents of embedding models, rerankers and candidates. They take no tasks, but
+    /// the registry lists them like chat models. The list may be 2 s old.
     pub async fn agents_that_cannot_chat(&self) -> BTreeSet<AgentId> {
         let rows = self.0.directory.list().await;
         rows.iter()
-            .filter(|row| !row.model.may_chat())
+            .filter(|row| !row.model.may_chat() || is_candidate(&row.model.id))
             .map(|row| row.agent)
             .collect()
     }

@@ -69,7 +69,7 @@ impl Lenders {
             .map(|service| service.allow.clone())
             .unwrap_or_default();
         let members = services.ledger.reader().read(query::members)?;
-        let mut rows = shared.calls.list_with_failing().await;
+        let mut rows = shared.calls.list_with_candidates().await;
         rows.retain(|row| {
             row.model.id == spec.listing.name && may_lend(&allow, &services.account(), &row.owner)
         });

@@ -44,8 +44,8 @@ pub use info::{Abilities, Fit, ModelInfo, ModelState, RequestNeeds};
 pub use kind::{ModelKind, UnknownKind, WrongKind};
 pub use meter::{Meter, Prompt, estimate_prompt_tokens};
 pub use name::{
-    AUTO, COUNCIL, MODEL_ID_BYTES_MAX, ModelAddress, Owners, agent_name_of, is_virtual,
-    virtual_model,
+    AUTO, COUNCIL, MODEL_ID_BYTES_MAX, ModelAddress, Owners, agent_name_of, candidate_name,
+    is_candidate, is_virtual, virtual_model,
 };
 pub use outages::{Outages, RESTART_WAIT_MS};
 pub use outbox::{CREDIT_TOKENS, Outbox, PIECE_TOKENS_MAX};

@@ -13,6 +13,9 @@ pub const COUNCIL: &str = "council";
 pub const MODEL_ID_BYTES_MAX: usize = 512;
 /// Number of hexadecimal digits of the hash in a derived agent name.
 const HASH_DIGITS: usize = 8;
+/// A candidate's name is this prefix and this many digits of its listing's id.
+const CANDIDATE_PREFIX: &str = "candidate:";
+const CANDIDATE_DIGITS: usize = 16;
 
 /// The `model` of a request: `name`, `name@account` or `name@*`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -41,6 +44,20 @@ pub fn virtual_model(model: &str) -> Option<&'static str> {
 /// Returns whether the gateway chooses the models for this name. No server can have such a name.
 pub fn is_virtual(model: &str) -> bool {
     virtual_model(model).is_some()
+}
+
+/// Returns the name under which the file of a listing is checked before it replaces a model.
+pub fn candidate_name(listing: Hash) -> String {
+    let digits = listing.to_string();
+    format!("{CANDIDATE_PREFIX}{digits:.CANDIDATE_DIGITS$}")
+}
+
+/// Returns whether `id` comes from [`candidate_name`]. Such a model is in no list and takes no
+/// tasks, so it gets only the requests that name it.
+pub fn is_candidate(id: &str) -> bool {
+    id.strip_prefix(CANDIDATE_PREFIX).is_some_and(|digits| {
+        digits.len() == CANDIDATE_DIGITS && digits.bytes().all(|digit| digit.is_ascii_hexdigit())
+    })
 }
 
 /// Returns the name of the agents that serve the model `id`.
@@ -127,6 +144,14 @@ mod tests {
                 .into_iter()
                 .any(is_virtual)
         );
+    }
+
+    #[test]
+    fn only_a_derived_name_is_a_candidate() {
+        let name = candidate_name(Hash::of(b"listing"));
+        assert!(is_candidate(&name));
+        assert_eq!(agent_name_of(&name).unwrap().as_str(), name);
+        assert!(!is_candidate("candidate:latest"));
     }
 
     proptest! {
