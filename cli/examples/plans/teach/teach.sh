@@ -3,11 +3,13 @@
 #
 #   [STUDENT=NAME] [TUNED=NAME] [MAX_TOKENS=N] sh teach.sh [OPTIONS OF `mesh30k plan run`]
 #
-# STUDENT is the model that serves student.gguf. The result is added as TUNED, and replaces any model of that name.
+# STUDENT is the model that serves student.gguf. The result is added as TUNED, unless a model of that name does better.
+# Run the script again for a further round, which concentrates on the kinds of question that TUNED gets wrong.
 set -eu
 cd "$(dirname "$0")"
 student=${STUDENT:-student}
 tuned=${TUNED:-$student-tuned}
+max_tokens=${MAX_TOKENS:-256}
 
 fail() {
     echo "teach: $*" >&2
@@ -15,7 +17,7 @@ fail() {
 }
 
 check() {
-    mesh30k model check held-out.jsonl --set teach --max-tokens "${MAX_TOKENS:-256}" "$@"
+    mesh30k model check held-out.jsonl --set teach --max-tokens "$max_tokens" "$@"
 }
 
 [ "$tuned" != "$student" ] || fail "the result would replace the student $student; set TUNED to another name"
@@ -43,17 +45,38 @@ awk '
 [ -s held-out.jsonl ] || fail "questions.jsonl has fewer than 5 questions with an \`answer\`, so none can be held out; add more"
 
 check --model "$student"
+
+# In a further round, ask the last result the training questions. The held-out ones must not steer the training.
+if mesh30k model list "$tuned" --json | tr -d ' ' | grep -F "\"name\":\"$tuned\"" >/dev/null; then
+    rm -f replies.jsonl
+    mesh30k model check answered.jsonl --set teach-training --max-tokens "$max_tokens" --model "$tuned" --baseline --replies replies.jsonl >&2
+
+    # Repeat each question up to twice, by the share of wrong answers of its kind, and once more if its own answer was wrong.
+    awk '
+        function field(name,    text) {
+            if (!match($0, "\"" name "\"[ \t]*:[ \t]*(\"([^\"\\\\]|\\\\.)*\"|[^,} \t\r]+)")) return ""
+            text = substr($0, RSTART, RLENGTH)
+            sub(/^[^:]*:[ \t]*/, "", text)
+            return text
+        }
+        FILENAME == "replies.jsonl" { is_wrong[field("line")] = field("is_right") != "true"; next }
+        {
+            example[FNR] = $0
+            kind[FNR] = field("kind") != "" ? field("kind") : field("answer")
+            asked[kind[FNR]]++
+            wrong[kind[FNR]] += is_wrong[FNR]
+        }
+        END {
+            for (line = 1; line in example; line++) {
+                copies = int(2 * wrong[kind[line]] / asked[kind[line]] + 0.5) + is_wrong[line]
+                while (copies-- > 0) print example[line]
+            }
+        }
+    ' replies.jsonl answered.jsonl >repeated.jsonl
+    echo "teach: the training set repeats $(($(wc -l <repeated.jsonl))) questions of the kinds that $tuned got wrong" >&2
+    cat repeated.jsonl >>answered.jsonl
+fi
+
 mesh30k plan run teach.plan "$@"
-added=$(mesh30k model add tuned/model.gguf --name "$tuned" --replace --json)
-
-# Wait for a server of this very file, because the name may still stand for the result of an earlier run.
-hash=$(printf '%s\n' "$added" | sed -n 's/.*"hash": *"\([0-9a-f]*\)".*/\1/p')
-waited_s=0
-until mesh30k model list "$tuned" --json | grep -q "\"file\": *\"$hash\""; do
-    [ "$waited_s" -lt 60 ] || fail "no node serves $tuned after 60 s; run \`mesh30k model serve\`, and then" \
-        "\`mesh30k model check $PWD/held-out.jsonl --model $student --model $tuned\`"
-    sleep 1
-    waited_s=$((waited_s + 1))
-done
-
+mesh30k model add tuned/model.gguf --name "$tuned" --replace --check teach >/dev/null
 check --model "$student" --model "$tuned"

@@ -7,7 +7,7 @@ import sys
 from pathlib import Path
 
 import tiny_models
-from lab import PROGRAM, REQUEST_TIMEOUT_S, Lab, check, same
+from lab import PROGRAM, REQUEST_TIMEOUT_S, Client, Lab, check, same
 
 
 def script(member, timeout_s, variables, **streams):
@@ -81,6 +81,15 @@ def result_is_compared_on_questions_that_the_trainer_has_not_seen():
         scores = re.findall(r"^ *(\S+) +(\d+) of 10 ", ended.stdout, re.MULTILINE)
         same(scores, [("student", "0"), ("student", "0"), ("student-tuned", "10")])
         assert "student is significantly worse than student-tuned" in " ".join(ended.stdout.split()), ended
+
+        # A further round repeats the kind that the result gets wrong. Its own result is worse, and is rejected.
+        doors = [{"question": f"Who has door {number}?", "answer": "C", "kind": "doors"} for number in range(4)]
+        tiny_models.chat(folder / "student/result.gguf", "D")
+        ended = teach([*answered, *doors])
+        assert ended.returncode == 1 and "significantly worse" in " ".join(ended.stderr.split()), ended
+        trained = read("tuned/training.jsonl")
+        same([trained.count(it) for it in [answered[0], answered[4], *doors]], [1, 0, 4, 4, 4, 4])
+        same(Client(member, "app").chat("student-tuned").text(), "BBBB")
 
 
 if __name__ == "__main__":
