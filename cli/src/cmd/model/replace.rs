@@ -55,7 +55,7 @@ enum Rejection {
 struct Comparison {
     session: Session,
     set: QuestionSet,
-    /// On a public network, anybody could serve these names, so the requests also name this account.
+    /// On a public network, anybody could serve these names, so the requests name this account.
     own_if_public: Option<AccountId>,
     candidate_name: String,
     candidate_file: Hash,
