@@ -86,7 +86,8 @@ fn options_are_consistent_across_commands() {
 #[test]
 fn option_has_one_form_everywhere() {
     // These take a value only where the command's arguments do not already name the object.
-    let exceptions = ["remove", "keep", "model"];
+    // `node update --check` has only one thing to check.
+    let exceptions = ["remove", "keep", "model", "check"];
     let mut root = crate::Cli::command();
     root.build();
     let mut forms = std::collections::BTreeMap::new();
