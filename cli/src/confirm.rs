@@ -1,8 +1,17 @@
 //! Confirmation prompts.
 
+use std::io::{self, IsTerminal as _};
+
 use anyhow::{Context as _, Result};
 
 use crate::output::note;
+
+/// Returns whether a person can see and answer a question. A background process would be stopped if
+/// it read the terminal.
+pub(crate) fn is_interactive() -> bool {
+    io::stderr().is_terminal()
+        && rustix::termios::tcgetpgrp(io::stdin()) == Ok(rustix::process::getpgrp())
+}
 
 /// Asks a yes-or-no question on stderr. Any answer but yes, and the end of the input, mean no.
 pub(crate) fn is_confirmed(question: &str) -> Result<bool> {
@@ -13,7 +22,7 @@ pub(crate) fn is_confirmed(question: &str) -> Result<bool> {
     }
     mesh30k_terminal::prompt(&format!("{last_line} [y/N] "));
     let mut answer = String::new();
-    if std::io::stdin()
+    if io::stdin()
         .read_line(&mut answer)
         .context("reading the answer")?
         == 0

@@ -17,11 +17,12 @@ use crate::session::Session;
 
 const HELP: &str = "Examples:
   mesh30k init lab
-  mesh30k init lab --native-jobs all
+  mesh30k init lab --background --native-jobs all
   mesh30k init lab --name server --set p2p.announce=/dns4/lab.example.org/tcp/7430
 
-Runs until Ctrl-C. You become the operator, and can add machines with the
-`invite` command. If the mesh already exists here, its node starts again.";
+Runs until Ctrl-C, unless you choose the background. You become the operator,
+and can add machines with the `invite` command. If the mesh already exists
+here, its node starts again.";
 
 /// Create a private mesh and run its first node.
 #[derive(Args)]
@@ -32,13 +33,17 @@ pub(crate) struct Init {
     /// Name of this machine in the mesh [default: its host name]
     #[arg(long)]
     name: Option<MemberName>,
+    /// Leave the node running in the background, and return once it is ready.
+    #[arg(long)]
+    background: bool,
     #[command(flatten)]
     node: NodeArgs,
 }
 
 impl Init {
     pub(crate) fn run(self, session: &Session) -> Result<Output> {
-        let launch = Launch::new(session, &self.node, self.name.clone(), false)?;
+        let mut launch = Launch::new(session, &self.node, self.name.clone(), false)?;
+        launch.wants_background = self.background;
         let folder = NodeDir::of(self.node.dir.as_deref(), self.mesh)?;
         let folder = if self.node.dir.is_some() {
             folder

@@ -41,7 +41,7 @@ use crate::session::Session;
 const HELP: &str = "Examples:
   mesh30k join TOKEN
   mesh30k join https://example.org/network.json --region KE --set resources.cores=1
-  mesh30k join
+  mesh30k join --background
 
 An operator of a private mesh prints a TOKEN with the `invite` command.
 To keep it out of the process list, put it in MESH30K_INVITATION instead.
@@ -64,6 +64,9 @@ pub(crate) struct Join {
     /// Name of this machine in a private mesh [default: its host name]
     #[arg(long)]
     name: Option<MemberName>,
+    /// Leave the node running in the background, and return once it is ready.
+    #[arg(long)]
+    background: bool,
     #[command(flatten)]
     node: NodeArgs,
     /// Run as a bootstrap node, the first contact of new nodes, without hosting agents.
@@ -101,6 +104,7 @@ impl Join {
             return Ok(Output::empty());
         }
         let mut launch = Launch::new(session, &self.node, self.name.clone(), self.bootstrap_node)?;
+        launch.wants_background = self.background;
         launch.seat_token = self
             .validator
             .as_deref()

@@ -58,6 +58,9 @@ pub(crate) struct LaunchTestNetwork {
     /// Set a ledger parameter of a new network; can be repeated.
     #[arg(long = "parameter", value_name = "NAME=VALUE", value_parser = parameter_values::change)]
     parameters: Vec<ParameterChange>,
+    /// Leave the node running in the background, and return once it is ready.
+    #[arg(long)]
+    background: bool,
     #[command(flatten)]
     node: NodeArgs,
 }
@@ -141,12 +144,18 @@ impl LaunchTestNetwork {
         {
             drop(bind(PUBLISH_KEY, socket)?);
         }
-        let launch = Launch::new(session, &node, None, false)?;
+        let launch = self.launch(session, &node)?;
         launch
             .screen
             .text(&format!("Creating the public test network {chain}"));
         let network = self.create(&launch, &folder, known, &endpoints)?;
         run_node(launch, folder, &network, &endpoints)
+    }
+
+    fn launch<'a>(&self, session: &'a Session, node: &'a NodeArgs) -> Result<Launch<'a>> {
+        let mut launch = Launch::new(session, node, None, false)?;
+        launch.wants_background = self.background;
+        Ok(launch)
     }
 
     /// Runs the node of an existing network, and moves it if its address or a port has changed.
@@ -171,7 +180,7 @@ impl LaunchTestNetwork {
         if Some(host) == old.as_ref()
             && Endpoints::of(host, &before).is_ok_and(|old| old == endpoints)
         {
-            let launch = Launch::new(session, &self.node, None, false)?;
+            let launch = self.launch(session, &self.node)?;
             launch.screen.text(&format!(
                 "{chain} already exists in {dir}, and keeps its address and parameters"
             ));
@@ -194,7 +203,7 @@ impl LaunchTestNetwork {
         }
         let node =
             node.with_settings([("network.bootstrap", network.bootstrap().join(","))].into_iter());
-        let launch = Launch::new(session, &node, None, false)?;
+        let launch = self.launch(session, &node)?;
         launch.screen.text(&format!(
             "{chain} already exists in {dir}, and moves to {}",
             endpoints.url

@@ -1,5 +1,6 @@
 //! `mesh30k node`: creates, runs and configures a node.
 
+pub(crate) mod background;
 mod backup;
 pub(crate) mod blob;
 pub(crate) mod config;
@@ -66,6 +67,12 @@ pub(crate) enum Node {
         /// be repeated.
         #[arg(long = "set", value_name = "KEY=VALUE")]
         settings: Vec<String>,
+    },
+    /// Stop the node, whether it runs in the background, in a terminal or as a service.
+    #[command(after_help = "Example: mesh30k node stop")]
+    Stop {
+        #[command(flatten)]
+        place: NodePlace,
     },
     /// Keep the node running in the background, after logout and reboot.
     Service(service::Service),
@@ -205,6 +212,7 @@ impl Node {
             Self::Run { place, settings } => {
                 run_configured(&place.repaired_config_file()?, &settings)
             }
+            Self::Stop { place } => background::stop(&place.folder()?),
             Self::Identity { place } => {
                 identity(&layers(Some(&place.config_file()?), &[])?.finish()?)
             }
@@ -367,7 +375,22 @@ impl NodeArgs {
 
     /// Applies the flags on top of `layers`.
     pub(crate) fn over(&self, mut layers: Layers) -> Result<Layers> {
-        for (flag, key, value) in [
+        for (flag, key, value) in self.named_flags() {
+            layers = layers.flag(flag, key, &value)?;
+        }
+        with_flags(layers, &self.settings)
+    }
+
+    /// Returns all flags as values of `--set`.
+    pub(crate) fn to_settings(&self) -> Vec<String> {
+        let named = self.named_flags();
+        let named = named.map(|(_, key, value)| format!("{key}={value}"));
+        named.chain(self.settings.iter().cloned()).collect()
+    }
+
+    /// Returns the name, the configuration key and the value of each given flag other than `--set`.
+    fn named_flags(&self) -> impl Iterator<Item = (&'static str, &'static str, String)> {
+        let flags = [
             (
                 "--agents",
                 "agents.count",
@@ -386,12 +409,10 @@ impl NodeArgs {
             ),
             ("--hub", "p2p.hub", self.hub.then(|| "true".to_owned())),
             ("--api-listen", "api.listen", self.api_listen.clone()),
-        ] {
-            if let Some(value) = value {
-                layers = layers.flag(flag, key, &value)?;
-            }
-        }
-        with_flags(layers, &self.settings)
+        ];
+        flags
+            .into_iter()
+            .filter_map(|(flag, key, value)| Some((flag, key, value?)))
     }
 }
 

@@ -1,7 +1,5 @@
 //! Asks the owner of a machine, once, whether other members may run native jobs on it.
 
-use std::io::{self, IsTerminal as _};
-
 use anyhow::Result;
 use mesh30k_api::diagnosis::{FindingKind as Kind, Severity};
 use mesh30k_config::{Layers, NativeSettings, Origin};
@@ -10,7 +8,7 @@ use mesh30k_ledger::types::NetworkKind;
 use super::screen::Screen;
 use crate::cmd::node::config::{NATIVE_ALLOW, check_consent};
 use crate::cmd::node::with_environment;
-use crate::confirm::is_confirmed;
+use crate::confirm::{is_confirmed, is_interactive};
 
 const QUESTION: &str = "
 Members can run ordinary programs, such as ffmpeg or Python, on each other's
@@ -47,11 +45,4 @@ pub(super) fn with_answer(settings: Layers, kind: NetworkKind, screen: &Screen) 
             .with_remedy(hint),
     );
     Ok(settings)
-}
-
-/// Returns whether a person can see and answer a question. A background process would be stopped if
-/// it read the terminal.
-fn is_interactive() -> bool {
-    io::stderr().is_terminal()
-        && rustix::termios::tcgetpgrp(io::stdin()) == Ok(rustix::process::getpgrp())
 }

@@ -41,6 +41,11 @@ pub(super) fn join(mut launch: Launch<'_>, token: &str) -> Result<Output> {
         let network = apply(&launch, &folder, &token)?;
         return launch.run(folder, &network);
     }
+    if launch.wants_background {
+        bail!(UsageError(
+            "a temporary member lasts only as long as this command; leave out --background".into()
+        ));
+    }
     launch.is_temporary = true;
     launch
         .screen

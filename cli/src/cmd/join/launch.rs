@@ -20,12 +20,14 @@ use mesh30k_runtime::clock::wall_ms;
 use super::consent;
 use super::log_place::LogPlace;
 use super::region::RegionChoice;
-use super::reporter::ProgressReporter;
+use super::reporter::{ProgressReporter, RunMode};
 use super::screen::Screen;
 use super::test_network::apply_for_seat;
 use crate::claim;
 use crate::cmd::network::seat_token::SeatToken;
+use crate::cmd::node::background::BackgroundNode;
 use crate::cmd::node::{self, NodeArgs};
+use crate::confirm::{is_confirmed, is_interactive};
 use crate::diagnosis::checks;
 use crate::diagnosis::facts::{Disk, Keys, Port};
 use crate::exit::UsageError;
@@ -44,8 +46,10 @@ const WORKERS_MAX: usize = 4;
 const BOOTSTRAP_PEERS: usize = 512;
 /// Memory that a temporary member keeps for its node.
 const NODE_RESERVE_MIB: u64 = 512;
+const BACKGROUND_QUESTION: &str =
+    "Keep the node running in the background, so that you can use this terminal?";
 
-/// The flags and the output of a command that runs a node in the foreground.
+/// The flags and the output of a command that runs a node.
 pub(crate) struct Launch<'a> {
     session: &'a Session,
     pub(super) node: &'a NodeArgs,
@@ -54,6 +58,8 @@ pub(crate) struct Launch<'a> {
     is_bootstrap_node: bool,
     /// Whether the node joins as a temporary member.
     pub(super) is_temporary: bool,
+    /// Whether `--background` was given.
+    pub(crate) wants_background: bool,
     /// The token with which the node applies to be a validator.
     pub(super) seat_token: Option<SeatToken>,
     /// Text to print once the node is ready, instead of the usual suggestions.
@@ -85,6 +91,7 @@ impl<'a> Launch<'a> {
             name,
             is_bootstrap_node,
             is_temporary: false,
+            wants_background: false,
             seat_token: None,
             instructions: None,
             screen,
@@ -164,8 +171,8 @@ impl<'a> Launch<'a> {
         })
     }
 
-    /// Saves the settings, and runs the node until Ctrl-C. Does nothing if the node is already
-    /// running.
+    /// Saves the settings, and runs the node until Ctrl-C or starts it in the background. Does
+    /// nothing if the node is already running.
     pub(crate) fn run(&self, folder: NodeDir, network: &NetworkFile) -> Result<Output> {
         let screen = &self.screen;
         claim::check(&folder)?;
@@ -187,6 +194,7 @@ impl<'a> Launch<'a> {
         }
         let settings = self.settings(&folder, network)?;
         let config = self.config(&folder, settings.clone())?;
+        let mode = self.choose_mode(&folder)?;
         let disk = Disk::inspect(&config)?;
         let mut space = checks::disk(&disk, None);
         // An existing node starts read-only, and resumes by itself once there is room.
@@ -219,6 +227,7 @@ impl<'a> Launch<'a> {
             config: config.clone(),
             folder,
             account,
+            mode,
             is_default_node,
             is_temporary: self.is_temporary,
             is_test_network: network.genesis().chain.is_test_network()
@@ -226,10 +235,14 @@ impl<'a> Launch<'a> {
             seat_token: self.seat_token.clone(),
             instructions: self.instructions.clone(),
         };
+        if mode == RunMode::Background {
+            return self.start_in_background(&reporter);
+        }
+
         // The thread is detached, so that Ctrl-C does not wait for a running diagnosis.
         thread::Builder::new()
             .name("reporter".into())
-            .spawn(move || reporter.run())
+            .spawn(move || reporter.run(|| true))
             .context("starting a thread")?;
         node::run(&config, Arc::new(|_| {}))?;
         let next = if self.is_temporary {
@@ -238,6 +251,34 @@ impl<'a> Launch<'a> {
             "`mesh30k join` to resume"
         };
         screen.text(&format!("\nStopped. Run {next}."));
+        Ok(Output::empty())
+    }
+
+    /// Offers the background only for a new node, so that no restart waits for an answer.
+    fn choose_mode(&self, folder: &NodeDir) -> Result<RunMode> {
+        if self.wants_background {
+            return Ok(RunMode::Background);
+        }
+        if self.is_temporary || folder.config_file().exists() || !is_interactive() {
+            return Ok(RunMode::Foreground);
+        }
+
+        self.screen.flush();
+        Ok(if is_confirmed(BACKGROUND_QUESTION)? {
+            RunMode::Background
+        } else {
+            RunMode::Foreground
+        })
+    }
+
+    /// Starts the node as another process, and reports its progress until it is ready.
+    fn start_in_background(&self, reporter: &ProgressReporter) -> Result<Output> {
+        let mut node = BackgroundNode::start(&reporter.folder, self.node.to_settings())?;
+        self.screen
+            .finding(&Severity::Ok.of(Kind::Node, node.summary()));
+
+        reporter.run(|| node.check_running().is_ok());
+        node.check_running()?;
         Ok(Output::empty())
     }
 

@@ -32,11 +32,21 @@ const JOINING_POLL_INTERVAL: Duration = Duration::from_millis(200);
 /// Polling interval after the node has joined.
 const JOINED_POLL_INTERVAL: Duration = Duration::from_secs(2);
 
+/// Where a node runs.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum RunMode {
+    /// In this process, until Ctrl-C.
+    Foreground,
+    /// In another process. This one ends once the node is ready.
+    Background,
+}
+
 pub(super) struct ProgressReporter {
     pub(super) screen: Screen,
     pub(super) config: Config,
     pub(super) folder: NodeDir,
     pub(super) account: AccountId,
+    pub(super) mode: RunMode,
     /// Whether other commands use this node by default, without `--api`.
     pub(super) is_default_node: bool,
     pub(super) is_temporary: bool,
@@ -48,13 +58,15 @@ pub(super) struct ProgressReporter {
 }
 
 impl ProgressReporter {
-    pub(super) fn run(&self) {
+    /// Reports for as long as the node `is_running`. For a background node, it also returns once the
+    /// node is ready.
+    pub(super) fn run(&self, mut is_running: impl FnMut() -> bool) {
         let client = facts::client(&self.config);
         let began = monotonic();
         let mut progress = Progress::begin(began);
         let mut has_joined = false;
         let mut awaits_reachability = false;
-        loop {
+        while is_running() {
             thread::sleep(if has_joined {
                 JOINED_POLL_INTERVAL
             } else {
@@ -85,6 +97,9 @@ impl ProgressReporter {
                     status.kind.is_membership_closed() && status.peers > 0 && !is_measured;
                 self.conclude(&client, &status);
                 self.suggest(&client, &status, monotonic().since_ms(began));
+                if self.mode == RunMode::Background {
+                    return;
+                }
             }
         }
     }
@@ -189,11 +204,6 @@ impl ProgressReporter {
     }
 
     fn suggest(&self, client: &ApiClient, status: &Status, took_ms: u64) {
-        if let Some(instructions) = &self.instructions {
-            self.screen
-                .text(&format!("{instructions}\nCtrl-C stops the node."));
-            return;
-        }
         let (api, dir) = if self.is_default_node {
             (String::new(), String::new())
         } else {
@@ -202,6 +212,21 @@ impl ProgressReporter {
                 format!(" --dir {}", self.folder.path().display()),
             )
         };
+        let (invitation, how_to_stop) = match self.mode {
+            RunMode::Foreground => (
+                "In another terminal, try",
+                "Ctrl-C stops the node.".to_owned(),
+            ),
+            RunMode::Background => (
+                "Try",
+                format!("The node runs until a reboot, or until `mesh30k node stop{dir}`."),
+            ),
+        };
+        if let Some(instructions) = &self.instructions {
+            self.screen.text(&format!("{instructions}\n{how_to_stop}"));
+            return;
+        }
+
         let seconds = took_ms / 1_000;
         let tenths = took_ms % 1_000 / 100;
         let (outcome, commands) = match &status.name {
@@ -238,12 +263,12 @@ impl ProgressReporter {
             }
         };
         self.screen.text(&format!(
-            "\n{outcome} {seconds}.{tenths} s. In another terminal, try:\n  mesh30k status{api}"
+            "\n{outcome} {seconds}.{tenths} s. {invitation}:\n  mesh30k status{api}"
         ));
         for command in commands {
             self.screen.text(&format!("  mesh30k {command}"));
         }
-        self.screen.text("Ctrl-C stops the node.");
+        self.screen.text(&how_to_stop);
     }
 }
 

@@ -7,20 +7,19 @@ mod unit;
 
 use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
-use std::time::Duration;
-use std::{env, fs, thread};
+use std::{env, fs};
 
 use anyhow::{Context as _, Result, bail, ensure};
 use clap::{Args, ValueEnum};
 use mesh30k_client::{ApiClient, Liveness, REQUEST_TIMEOUT};
 use mesh30k_config::Layers;
-use mesh30k_runtime::clock::monotonic;
-use rustix::process::{Pid, Signal, geteuid, kill_process};
+use rustix::process::geteuid;
 use serde_json::{Value, json};
 
 use self::manager::Manager;
 use self::packaged::PackagedUnit;
 use self::unit::Unit;
+use super::background::{WAIT_MS, terminate, wait_until};
 use crate::claim;
 use crate::exit::UsageError;
 use crate::files::{read_if_present, replace};
@@ -29,9 +28,6 @@ use crate::node_dir::{NETWORK_FILE, NodeDir};
 use crate::output::{note, sentence};
 use crate::render::Output;
 
-/// Time for a node to stop, or for the service's node to answer.
-const WAIT_MS: u64 = 60_000;
-const POLL_INTERVAL: Duration = Duration::from_millis(200);
 /// The variables that the service gets from this process.
 const VARIABLES: [&str; 3] = ["HOME", "PATH", "XDG_DATA_HOME"];
 
@@ -246,30 +242,7 @@ fn stop_holder(folder: &NodeDir) -> Result<()> {
     note(format_args!(
         "Stopping the node that runs as pid {pid}, to restart it as a service."
     ));
-    let process = i32::try_from(pid)
-        .ok()
-        .and_then(Pid::from_raw)
-        .context("the node's lock file is damaged")?;
-    kill_process(process, Signal::TERM)
-        .with_context(|| format!("cannot stop the node with pid {pid}"))?;
-    if !wait_until(|| folder.holder().is_none()) {
-        bail!(
-            "the node with pid {pid} did not stop within {} s; stop it and run this again",
-            WAIT_MS / 1_000
-        );
-    }
-    Ok(())
-}
-
-fn wait_until(is_done: impl Fn() -> bool) -> bool {
-    let begun = monotonic();
-    while !is_done() {
-        if monotonic().since_ms(begun) >= WAIT_MS {
-            return false;
-        }
-        thread::sleep(POLL_INTERVAL);
-    }
-    true
+    terminate(folder, pid)
 }
 
 fn state(manager: &Manager, pid: Option<u32>) -> Value {

@@ -16,6 +16,7 @@ use mesh30k_tasks::checkpoints::{Checkpoints, OWN_CHECKPOINT_DIR, REPLICA_DIR};
 
 use super::archive::ArchiveWriter;
 use crate::cmd::network::seat_token::UNUSED_TOKENS_DIR;
+use crate::cmd::node::background::LOG_FILE;
 use crate::output::note;
 
 const LEFT_OUT: &[&str] = &[
@@ -30,6 +31,7 @@ const LEFT_OUT: &[&str] = &[
     "db.new",
     "db_made",
     "lock",
+    LOG_FILE,
     losses::FILE,
     "lost+found",
     "machine.json",
