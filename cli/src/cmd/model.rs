@@ -11,6 +11,7 @@ mod env;
 mod hub;
 mod inspect;
 mod list;
+mod llama_cpp;
 mod publication;
 mod remove;
 mod replace;
@@ -45,6 +46,7 @@ HF_TOKEN gives access to gated repositories, and HF_ENDPOINT selects a mirror.";
 
 const SERVE_HELP: &str = "Examples:
   mesh30k model serve
+  mesh30k model serve hf:Qwen/Qwen3-8B-GGUF --download-llama
   mesh30k model serve qwen3-8b --idle 1h -- --threads 8
 
 The node saves these settings, which replace any earlier ones. It fetches and

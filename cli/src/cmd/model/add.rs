@@ -28,7 +28,7 @@ use crate::session::{NODE_KEY, Session};
 use crate::units::size;
 
 /// Arguments of `model add`.
-#[derive(Args)]
+#[derive(Args, Default)]
 pub(crate) struct AddArgs {
     /// A GGUF file, or a Hugging Face repository as hf:OWNER/REPO, hf:OWNER/REPO:QUANTISATION,
     /// hf:OWNER/REPO/FILE or a URL. Any part of a split model stands for all its parts.
@@ -250,11 +250,13 @@ impl AddArgs {
             None if self.no_projector => Projector::Omitted,
             None => Projector::Automatic,
         };
+        let model = hub.find(&address.parse()?, projector)?;
+        let bytes = model.bytes();
         let HubModel {
             source,
             files,
             licence,
-        } = hub.find(&address.parse()?, projector)?;
+        } = model;
         let name = self.name_of(&source)?;
         // Fail before a long download if the listing could not be paid.
         let trial = listing_operation(
@@ -265,9 +267,6 @@ impl AddArgs {
         )?;
         session.refuse_if_rejected(NODE_KEY, &trial)?;
         let checksums = files.try_map(|file| anyhow::Ok(file.sha256.clone()))?;
-        let bytes = files
-            .iter()
-            .fold(0_u64, |sum, file| sum.saturating_add(file.bytes));
         self.check_name_early(session, node, &name, bytes)?;
         let (files, mut header) = match fetch_from_mesh(session, node, &checksums, bytes)? {
             Some(blobs) => {
@@ -288,6 +287,21 @@ impl AddArgs {
             sha256: Some(joint_checksum(&checksums)?),
         })
     }
+}
+
+/// Does what `model add hf:ADDRESS` does, and returns the model's name.
+pub(super) fn from_hub(session: &Session, address: &str) -> Result<String> {
+    let model = Hub::from_environment()?.find(&address.parse()?, Projector::Automatic)?;
+    let args = AddArgs {
+        source: model.source.clone(),
+        ..AddArgs::default()
+    };
+
+    // The errors advise options that only `model add` has.
+    let failure = || format!("`mesh30k model add {}` failed", model.source);
+    let name = args.name_of(&model.source).with_context(failure)?;
+    drop(args.run(session).with_context(failure)?);
+    Ok(name)
 }
 
 /// Returns the blob that names all the files, which must be on the node. Stores the directory if

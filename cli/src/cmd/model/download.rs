@@ -1,4 +1,4 @@
-//! Resumable downloads from Hugging Face.
+//! Resumable downloads of models and of llama.cpp.
 //!
 //! A download is a file in the user's cache, named by its checksum. It continues where it stopped,
 //! after a broken connection and when the command runs again.

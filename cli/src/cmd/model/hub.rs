@@ -81,26 +81,33 @@ struct LargeFile {
     size: u64,
 }
 
-/// A client for Hugging Face, configured by `HF_ENDPOINT`, `HF_TOKEN` and `SSL_CERT_FILE`.
+/// A client for Hugging Face, or for another site that publishes files. `SSL_CERT_FILE` replaces
+/// its trusted certificates.
 pub(super) struct Hub {
     agent: ureq::Agent,
     endpoint: String,
     token: Option<String>,
+    /// What to do if the site refuses a request, or lacks the file.
+    advice: String,
 }
 
 impl Hub {
+    /// Returns the client for Hugging Face, configured by `HF_ENDPOINT` and `HF_TOKEN`.
     pub(super) fn from_environment() -> Result<Self> {
-        let variable = |name| {
-            env::var(name)
-                .ok()
-                .map(|value| value.trim().to_owned())
-                .filter(|it| !it.is_empty())
-        };
-        let endpoint = variable("HF_ENDPOINT")
-            .as_deref()
-            .unwrap_or(DEFAULT_ENDPOINT)
-            .trim_end_matches('/')
-            .to_owned();
+        let token = variable("HF_TOKEN");
+        let advice = format!(
+            "check the repository's name, and if it is gated or private, accept its terms and {} \
+             HF_TOKEN",
+            if token.is_some() { "check" } else { "set" }
+        );
+        let endpoint = variable("HF_ENDPOINT");
+        let hub = Self::anonymous(endpoint.as_deref().unwrap_or(DEFAULT_ENDPOINT), advice)?;
+        Ok(Self { token, ..hub })
+    }
+
+    /// Returns a client for `endpoint` that sends no token.
+    pub(super) fn anonymous(endpoint: &str, advice: String) -> Result<Self> {
+        let endpoint = endpoint.trim_end_matches('/').to_owned();
         let mut config = bypass_proxy_if_local(&endpoint, ureq::Agent::config_builder())
             .https_only(endpoint.starts_with("https://"))
             .redirect_auth_headers(RedirectAuthHeaders::SameHost)
@@ -123,7 +130,8 @@ impl Hub {
         Ok(Self {
             agent: config.build().into(),
             endpoint,
-            token: variable("HF_TOKEN"),
+            token: None,
+            advice,
         })
     }
 
@@ -149,10 +157,6 @@ impl Hub {
         let files = paths.try_map(|path| {
             let entry = entries.iter().find(|entry| entry.path == *path);
             let entry = entry.ok_or_else(|| UsageError(format!("{repo} has no file {path}")))?;
-            // The checksum becomes the name of a local file.
-            let is_checksum = |text: &str| {
-                text.len() == 64 && text.bytes().all(|digit| digit.is_ascii_hexdigit())
-            };
             let lfs = entry.lfs.as_ref().filter(|lfs| is_checksum(&lfs.oid));
             let lfs = lfs.with_context(|| format!("{repo} has no SHA-256 checksum for {path}"))?;
             anyhow::Ok(HubFile {
@@ -184,11 +188,9 @@ impl Hub {
         }
         request.call().map_err(|error| match error {
             // Hugging Face also answers 401 for a repository that does not exist.
-            ureq::Error::StatusCode(code @ (401 | 403 | 404)) => anyhow!(
-                "{url} returned HTTP status {code}; check the repository's name, and if it is \
-                 gated or private, accept its terms and {} HF_TOKEN",
-                if self.token.is_some() { "check" } else { "set" }
-            ),
+            ureq::Error::StatusCode(code @ (401 | 403 | 404)) => {
+                anyhow!("{url} returned HTTP status {code}; {}", self.advice)
+            }
             _ => anyhow!(
                 "{url} {}",
                 failure(
@@ -205,6 +207,27 @@ impl Hub {
             format!("{url} did not answer as Hugging Face does; check HF_ENDPOINT")
         })
     }
+}
+
+impl HubModel {
+    pub(super) fn bytes(&self) -> u64 {
+        self.files
+            .iter()
+            .fold(0, |sum, file| sum.saturating_add(file.bytes))
+    }
+}
+
+/// Returns the value of an environment variable, unless it is empty.
+pub(super) fn variable(name: &str) -> Option<String> {
+    env::var(name)
+        .ok()
+        .map(|value| value.trim().to_owned())
+        .filter(|value| !value.is_empty())
+}
+
+/// Returns whether `text` is a SHA-256 checksum, and so is safe as the name of a local file.
+pub(super) fn is_checksum(text: &str) -> bool {
+    text.len() == 64 && text.bytes().all(|digit| digit.is_ascii_hexdigit())
 }
 
 /// Returns the text of the [`Address`] in `hf:ADDRESS` or in a URL of Hugging Face, and `None` for

@@ -14,8 +14,9 @@ use mesh30k_models::serving::{Llama, MODELS_MAX, Scope, Service, Settings, check
 use mesh30k_tasks_core::attached::{AllowList, Allowed};
 use serde_json::json;
 
+use super::hub::hub_address;
 use super::settings::{NodeSettings, await_listed, checked_arguments, run_trial};
-use super::stored;
+use super::{add, llama_cpp, stored};
 use crate::cmd::agent::{MODEL_SLOTS, TIMEOUT_S, TIMEOUT_S_MAX, default_price};
 use crate::exit::{RefusedError, UsageError};
 use crate::output::{note, or_dash};
@@ -28,9 +29,13 @@ const SUGGESTED_LISTINGS_MAX: usize = 5;
 /// Arguments of `model serve`.
 #[derive(Args)]
 pub(crate) struct ServeArgs {
-    /// The names of the models, or the ids of their listings
-    /// [default: every model that this node trusts]
+    /// The names of the models, the ids of their listings, or hf:OWNER/REPO to download and add a
+    /// model first [default: every model that this node trusts]
     names: Vec<String>,
+    /// Use the official build of llama.cpp, and download it if necessary
+    /// [default: the llama-server in PATH, or else an earlier download]
+    #[arg(long)]
+    download_llama: bool,
     /// Who may call the models: anyone, owner, a member or an account. Repeatable.
     /// [default: anyone]
     #[arg(long, value_name = "WHO")]
@@ -74,20 +79,37 @@ impl ServeArgs {
             )));
         }
         let is_named = !self.names.is_empty();
-        let llama = Llama::find(checked_arguments(self.arguments, Scope::AllModels)?)
-            .context("cannot read the working directory")?;
-        let advice = "install llama.cpp, for example with `brew install llama.cpp` or \
-            `conda install llama.cpp`";
-        let mut llama =
-            llama.ok_or_else(|| UsageError(format!("llama-server is not in PATH; {advice}")))?;
-        llama.is_unconfined = self.unconfined || !can_confine(is_named)?;
-        let current = NodeSettings::read(session)?;
-        let kind = current.node.status()?.kind;
+        let arguments = checked_arguments(self.arguments, Scope::AllModels)?;
+        let is_unconfined = self.unconfined || !can_confine(is_named)?;
+        // This also fails before any download if the settings cannot be saved.
+        let kind = NodeSettings::read(session)?.node.status()?.kind;
         let caller = |who: &String| {
             who.parse::<Allowed>()
                 .or_else(|_| session.account(who).map(Allowed::Account))
         };
         let callers: Vec<Allowed> = self.allow.iter().map(caller).collect::<Result<_>>()?;
+
+        let program = if self.download_llama {
+            llama_cpp::install()?
+        } else {
+            let advice = "llama-server is not in PATH; add --download-llama to download the \
+                official build of llama.cpp";
+            llama_cpp::find().ok_or_else(|| UsageError(advice.into()))?
+        };
+        let mut llama =
+            Llama::new(&program, arguments).context("cannot read the working directory")?;
+        llama.is_unconfined = is_unconfined;
+
+        let mut given = Vec::new();
+        for name in self.names {
+            given.push(match hub_address(&name)? {
+                Some(address) => add::from_hub(session, &address)?,
+                None => name,
+            });
+        }
+
+        // The settings may have changed during the downloads.
+        let current = NodeSettings::read(session)?;
         let mut service = Service {
             names: Vec::new(),
             listings: BTreeMap::new(),
@@ -103,7 +125,7 @@ impl ServeArgs {
             gpus: self.gpus,
             llama,
         };
-        let named = select(session, &current.node, self.names, &mut service)?;
+        let named = select(session, &current.node, given, &mut service)?;
         let settings = Settings {
             service: Some(service),
             ..current.saved.clone()

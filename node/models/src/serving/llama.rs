@@ -115,24 +115,30 @@ impl RemoteLayers {
 }
 
 impl Llama {
-    /// Finds the program in this process's `PATH`, and remembers what it needs from this
-    /// environment. Returns `None` if it is not there.
-    pub fn find(arguments: Vec<String>) -> io::Result<Option<Self>> {
+    /// The file name of llama.cpp's server.
+    pub const PROGRAM: &'static str = PROGRAM;
+
+    /// Finds the server in this process's `PATH`.
+    pub fn in_path() -> Option<PathBuf> {
         let folders = std::env::var_os("PATH").unwrap_or_default();
-        let found = std::env::split_paths(&folders)
+        std::env::split_paths(&folders)
             .map(|folder| folder.join(PROGRAM))
-            .find(|path| path.is_file());
-        let Some(program) = found else {
-            return Ok(None);
-        };
+            .find(|path| path.is_file())
+    }
+
+    /// Describes the server at `program`, and remembers what it needs from this environment.
+    ///
+    /// # Errors
+    /// Fails if the working directory cannot be read.
+    pub fn new(program: &Path, arguments: Vec<String>) -> io::Result<Self> {
         let variable = |name: &str| Some((name.to_owned(), std::env::var(name).ok()?));
-        Ok(Some(Self {
+        Ok(Self {
             program: std::path::absolute(program)?,
             arguments,
             directory: std::env::current_dir()?,
             is_unconfined: false,
             environment: SAVED_VARIABLES.into_iter().filter_map(variable).collect(),
-        }))
+        })
     }
 
     /// Returns the absolute directories in a saved variable.
