@@ -174,6 +174,12 @@ pub(crate) fn query(name: AgentName, seller: Option<AccountId>) -> ListingsQuery
     }
 }
 
+/// Returns the accounts of the current operator keys on the ledger.
+pub(crate) fn operator_accounts(client: &ApiClient) -> Result<Vec<AccountId>, ClientError> {
+    let keys = client.operators()?.keys.into_iter();
+    Ok(keys.map(|key| KeyPolicy::single(key).account()).collect())
+}
+
 /// Returns the names of the operators' programs, the best rated or oldest first.
 pub(crate) fn operators_names(client: &ApiClient) -> Result<Vec<AgentName>, ClientError> {
     let query = ListingsQuery {

@@ -3,6 +3,7 @@
 //! launch prints.
 
 mod clocks;
+mod models;
 mod month;
 mod programs;
 mod recovery;

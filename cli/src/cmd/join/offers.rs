@@ -31,6 +31,15 @@ pub(super) fn findings(client: &ApiClient, me: Option<NodeId>) -> Vec<Finding> {
     findings
 }
 
+/// Returns whether an operator serves a chat model.
+pub(super) fn has_operators_model(client: &ApiClient) -> Result<bool, ClientError> {
+    let operators = published::operator_accounts(client)?;
+    let servers = client.call(routes::MODEL_SERVERS)?;
+    Ok(servers
+        .iter()
+        .any(|server| server.model.may_chat() && operators.contains(&server.owner)))
+}
+
 fn hosts(client: &ApiClient, me: Option<NodeId>) -> Result<String, ClientError> {
     let mut quotes = client.call(routes::QUOTES)?.quotes;
     quotes.retain(|quote| Some(quote.host) != me);

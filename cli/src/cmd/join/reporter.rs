@@ -251,7 +251,10 @@ impl ProgressReporter {
                     format!("wallet faucet{api}")
                 };
                 let mut commands = vec![first];
-                // A failure to list the programs has been printed above.
+                // A failure to list the models or the programs has been printed above.
+                if self.is_test_network && matches!(offers::has_operators_model(client), Ok(true)) {
+                    commands.insert(0, format!("ask{api} \"Why is the sky blue?\""));
+                }
                 if let Ok([name, ..]) = published::operators_names(client).as_deref() {
                     commands.push(format!("run {name}{api} -- --help"));
                 }

@@ -158,11 +158,7 @@ impl CheckArgs {
 
     fn models(&self, pool: &Pool, set: AgentName) -> Result<Vec<String>> {
         if !self.model.is_empty() {
-            return Ok(self
-                .model
-                .iter()
-                .map(|model| pool.resolve(model))
-                .collect::<Result<_, _>>()?);
+            return self.model.iter().map(|model| pool.resolve(model)).collect();
         }
         let mut models = pool.trusted_models();
         if models.is_empty() {

@@ -3,6 +3,7 @@
 
 mod histogram;
 mod html;
+mod offers;
 mod snapshot;
 
 use std::path::PathBuf;
@@ -112,6 +113,7 @@ pub(super) fn files(
         join_urls,
         network,
         status,
+        offers: offers::render(client),
         nodes: client.nodes()?,
         validators: client
             .validators()?

@@ -1,6 +1,7 @@
 //! Sends questions to the mesh's models, for `ask` and `model check`.
 
 pub(crate) mod file;
+mod operators;
 
 use std::ops::ControlFlow;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -25,7 +26,6 @@ use serde_json::{Value, json};
 
 use crate::cmd::task::payer::note_unattested;
 use crate::cmd::task::request::prefer_parser;
-use crate::exit::UsageError;
 use crate::session::Session;
 
 /// A token can have only so many requests in progress, and each needs a thread.
@@ -126,8 +126,8 @@ impl Pool {
     /// Returns the `model` of the requests for a name that the user has given.
     ///
     /// On a public network, anybody can serve a model under any name. So there, a name without an
-    /// account stands only for this node's own model.
-    pub(crate) fn resolve(&self, model: &str) -> Result<String, UsageError> {
+    /// account stands only for this node's own model, or on a test network for an operator's.
+    pub(crate) fn resolve(&self, model: &str) -> Result<String> {
         let names_owner = matches!(
             model.parse(),
             Ok(ModelAddress {
@@ -135,20 +135,18 @@ impl Pool {
                 ..
             })
         );
-        if self.status.kind.is_membership_closed() || is_virtual(model) || names_owner {
+        if self.status.kind.is_membership_closed() || names_owner {
             return Ok(model.to_owned());
+        }
+        if is_virtual(model) {
+            return self.with_operators(model);
         }
         let own = self
             .servers
             .iter()
             .filter(|row| row.model.id == model)
             .find_map(|row| self.trusted_name(row));
-        own.ok_or_else(|| {
-            UsageError(format!(
-                "this node does not serve {model}; to send your questions to another account, name \
-                 it as NAME@ACCOUNT (`mesh30k model list --json` has the owners)"
-            ))
-        })
+        own.map_or_else(|| self.of_operator(model), Ok)
     }
 
     fn trusted_name(&self, row: &ModelRow) -> Option<String> {

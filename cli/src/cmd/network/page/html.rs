@@ -45,6 +45,14 @@ macro_rules! html {
 }
 pub(super) use html;
 
+pub(super) fn panel(title: &str, body: &Html) -> Html {
+    html!("<section><h2>{}</h2>{}</section>\n", title, *body)
+}
+
+pub(super) fn hint(text: &str) -> Html {
+    html!(r#"<p class="hint">{}</p>"#, text)
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

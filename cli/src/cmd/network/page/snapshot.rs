@@ -12,7 +12,7 @@ use mesh30k_ledger::types::{NodeId, TimeMs};
 use mesh30k_terminal::{grouped, percent};
 
 use super::histogram;
-use super::html::{Html, html};
+use super::html::{Html, hint, html, panel};
 use crate::output::{from_now, or_dash};
 use crate::units::utc;
 
@@ -27,6 +27,8 @@ pub(super) struct Snapshot {
     pub(super) status: Status,
     pub(super) network: Option<NetworkFile>,
     pub(super) join_urls: Vec<String>,
+    /// The panels of the models, the programs and the work.
+    pub(super) offers: Html,
     pub(super) nodes: Vec<NodeRow>,
     pub(super) validators: BTreeSet<NodeId>,
     pub(super) report: SliReport,
@@ -63,13 +65,12 @@ impl Snapshot {
             status.clock.0,
             utc(status.clock),
             self.tiles(),
-            self.introduction()
-                .into_iter()
-                .chain(wide)
-                .collect::<Html>(),
+            Html::from_iter(wide),
             Html::from_iter(narrow),
             status.genesis,
             status.replay,
+            self.offers,
+            self.introduction().unwrap_or_default(),
         );
         page.0
     }
@@ -317,12 +318,4 @@ fn share(name: &str, kind: &str, (part, whole): (u64, u64), value: &str) -> Html
         bar,
         value
     )
-}
-
-fn panel(title: &str, body: &Html) -> Html {
-    html!("<section><h2>{}</h2>{}</section>\n", title, *body)
-}
-
-fn hint(text: &str) -> Html {
-    html!(r#"<p class="hint">{}</p>"#, text)
 }
