@@ -1,6 +1,7 @@
 //! `mesh30k ask`: one question, several models, one answer.
 
 mod batch;
+mod setup;
 mod show;
 
 use std::io::{self, IsTerminal as _, Read as _};
@@ -34,6 +35,7 @@ const HELP: &str = r#"Examples:
   mesh30k ask --input questions.jsonl > answers.jsonl
 
 The answer goes to stdout, and its sources to stderr. A tie has exit code 1.
+In a terminal, it offers to start a node and to set up a model if there is none.
 After an interruption, repeat a command with --input: it asks only what is left."#;
 
 #[derive(Args)]
@@ -89,7 +91,7 @@ impl Ask {
         }
 
         let mut request = request_of(&whole_question(self.question)?);
-        let pool = Pool::connect(session, &self.request)?;
+        let pool = setup::connect(session, &self.request, &model)?;
         let model = pool.resolve(&model)?;
         request.set("stream", &true);
         let request = self.request.apply(

@@ -19,6 +19,7 @@ mod rollback;
 mod serve;
 mod set;
 mod settings;
+mod starter;
 mod stored;
 
 use anyhow::Result;
@@ -26,6 +27,7 @@ use clap::Subcommand;
 use mesh30k_api::models::agent_name_of;
 use mesh30k_api::routes;
 
+pub(super) use self::starter::StarterModel;
 pub(super) use self::stored::named;
 use crate::cmd::agent::print_log;
 use crate::render::Output;

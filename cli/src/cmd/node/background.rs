@@ -24,7 +24,7 @@ use crate::render::Output;
 /// The file in the data directory that gets the output of a background node. Each start empties it.
 pub(super) const LOG_FILE: &str = "node.log";
 /// Time for a node to stop, or for a node that has started to answer.
-pub(super) const WAIT_MS: u64 = 60_000;
+pub(crate) const WAIT_MS: u64 = 60_000;
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
 /// A node that this process has started. It keeps running when this value is dropped.
@@ -123,7 +123,7 @@ pub(super) fn terminate(folder: &NodeDir, pid: u32) -> Result<()> {
         .with_context(|| format!("cannot stop the node with pid {pid}"))?;
 
     ensure!(
-        wait_until(|| folder.holder() != Some(pid)),
+        wait_until(WAIT_MS, || folder.holder() != Some(pid)),
         "the node with pid {pid} did not stop within {} s; its jobs may be saving their \
          checkpoints. Wait, or repeat this command to stop it at once",
         WAIT_MS / 1_000
@@ -131,11 +131,11 @@ pub(super) fn terminate(folder: &NodeDir, pid: u32) -> Result<()> {
     Ok(())
 }
 
-/// Polls `is_done` for up to [`WAIT_MS`], and returns its last result.
-pub(crate) fn wait_until(mut is_done: impl FnMut() -> bool) -> bool {
+/// Polls `is_done` for up to `limit_ms`, and returns its last result.
+pub(crate) fn wait_until(limit_ms: u64, mut is_done: impl FnMut() -> bool) -> bool {
     let begun = monotonic();
     while !is_done() {
-        if monotonic().since_ms(begun) >= WAIT_MS {
+        if monotonic().since_ms(begun) >= limit_ms {
             return false;
         }
         thread::sleep(POLL_INTERVAL);

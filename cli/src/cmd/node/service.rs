@@ -222,7 +222,7 @@ fn start(manager: &Manager, folder: &NodeDir) -> Result<()> {
 }
 
 fn wait_for_node(manager: &Manager, folder: &NodeDir, client: &ApiClient) -> Result<()> {
-    let is_up = wait_until(|| {
+    let is_up = wait_until(WAIT_MS, || {
         is_serving(manager, folder) && matches!(client.probe(REQUEST_TIMEOUT), Liveness::Up)
     });
     let seconds = WAIT_MS / 1_000;

@@ -62,7 +62,7 @@ pub(crate) struct ParallelArgs {
 /// The node's client, and what it knows about the mesh's chat models.
 pub(crate) struct Pool {
     pub(crate) client: ApiClient,
-    status: Status,
+    pub(crate) status: Status,
     pub(crate) servers: Vec<ModelRow>,
 }
 

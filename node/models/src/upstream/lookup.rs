@@ -97,6 +97,19 @@ impl Found {
         })
     }
 
+    /// Returns the name of the first model on `server` that may chat, or `None` if there is no such
+    /// model or server. Blocks.
+    pub fn first_chat_model(server: &str) -> Option<String> {
+        let address = Address::new(server, None);
+        let models = list(&address).ok()?;
+        models.iter().take(LISTED_MAX).find_map(|entry| {
+            let id = entry["id"].as_str()?;
+            let kind = describe(&address, id, entry, None).ok()?.kind;
+            kind.is_none_or(|kind| kind == ModelKind::Chat)
+                .then(|| id.to_owned())
+        })
+    }
+
     /// Asks the same address again. Another server may answer there now, with its own name for the
     /// model.
     ///

@@ -4,6 +4,7 @@ Every repository has the same two files, and needs the token `secret`. The first
 The repository `lab/damaged` delivers wrong bytes. Each download is printed.
 `lab/large` instead has a split model and a projector, which are also written to `large/`. `lab/stalled` has the same
 files, but never answers a request for the rest of a file.
+`/release` describes a release of llama.cpp as GitHub does. Its archive has both programs, and must get no token.
 
 Both programs are in `llama/bin`. `llama-server` writes what it was given to the directory `--slot-save-path`.
 It loads for as long as the file `llama-server.hold` exists, and with `--damaged` it cannot read its model.
@@ -13,9 +14,11 @@ With `--attack API_PORT`, it tries to escape, and writes what it has reached. Wi
 
 import hashlib
 import http.server
+import io
 import json
 import pathlib
 import struct
+import tarfile
 import threading
 
 LLAMA_SERVER = """#!/usr/bin/env python3
@@ -25,12 +28,14 @@ for name in "model", "alias", "host", "port", "mmproj", "slot-save-path", "attac
     parser.add_argument(f"--{name}")
 parser.add_argument("--damaged", action="store_true")
 parser.add_argument("--linger", action="store_true")
+parser.add_argument("--version", action="version", version="9222")
 given = parser.parse_args()
 assert given.host == "127.0.0.1" and open(given.model, "rb").read(4) == b"GGUF"
-state = pathlib.Path(given.slot_save_path)
-print(given.mmproj, file=open(state / "projector", "w"), flush=True)
-print(os.getpid(), given.model, file=open(state / "started", "w"), flush=True)
-print(os.getpid(), file=open(state / "starts", "a"), flush=True)
+if given.slot_save_path:
+    state = pathlib.Path(given.slot_save_path)
+    print(given.mmproj, file=open(state / "projector", "w"), flush=True)
+    print(os.getpid(), given.model, file=open(state / "started", "w"), flush=True)
+    print(os.getpid(), file=open(state / "starts", "a"), flush=True)
 def open_port():
     with socket.socket() as unbound:
         unbound.listen()
@@ -104,7 +109,9 @@ LARGE = {
 class Handler(http.server.BaseHTTPRequestHandler):
     def do_GET(self):
         files = LARGE if "/large/" in self.path or "/stalled/" in self.path else FILES
-        if self.headers["Authorization"] != "Bearer secret":
+        if self.path.startswith("/release"):
+            self.release()
+        elif self.headers["Authorization"] != "Bearer secret":
             self.reply(401, b"")
         elif "/tree/c0ffee" in self.path:
             lfs = {path: {"oid": hashlib.sha256(data).hexdigest(), "size": len(data)} for path, data in files.items()}
@@ -123,6 +130,18 @@ class Handler(http.server.BaseHTTPRequestHandler):
                 print("download", self.path, flush=True)
                 self.reply(200, data[: len(data) // 2], len(data))
 
+    def release(self):
+        if self.headers["Authorization"]:
+            self.reply(400, b"")
+        elif self.path == "/release":
+            asset = {"size": len(ARCHIVE), "digest": f"sha256:{hashlib.sha256(ARCHIVE).hexdigest()}"}
+            asset["browser_download_url"] = f"http://{self.headers['Host']}/release/archive"
+            assets = [{**asset, "name": f"llama-b9222-bin-ubuntu-{cpu}.tar.gz"} for cpu in ("x64", "arm64")]
+            self.reply(200, json.dumps({"assets": assets}).encode())
+        else:
+            print("download", self.path, flush=True)
+            self.reply(200, ARCHIVE)
+
     def reply(self, status, body, length=None):
         self.send_response(status)
         self.send_header("Content-Length", str(length or len(body)))
@@ -140,6 +159,10 @@ for path, data in LARGE.items():
 for name, script in ("llama-server", LLAMA_SERVER), ("llama-fit-params", LLAMA_FIT_PARAMS):
     pathlib.Path("llama/bin", name).write_text(script)
     pathlib.Path("llama/bin", name).chmod(0o755)
+packed = io.BytesIO()
+with tarfile.open(fileobj=packed, mode="w:gz") as archive:
+    archive.add("llama/bin", "llama-b9222")
+ARCHIVE = packed.getvalue()
 server = http.server.ThreadingHTTPServer(("127.0.0.1", 0), Handler)
 print(f"http://127.0.0.1:{server.server_port} listens", flush=True)
 server.serve_forever()

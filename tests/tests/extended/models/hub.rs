@@ -28,12 +28,15 @@ impl Hub {
         Self { folder, process }
     }
 
+    pub(crate) fn url(&self) -> String {
+        self.process.said().split(' ').next().unwrap().to_owned()
+    }
+
     /// Starts `mesh30k model ARGUMENTS` with the stand-ins. Its output files are named after the
     /// subcommand.
     pub(crate) fn model(&self, shell: &Shell, arguments: &str) -> Background {
-        let said = self.process.said();
         let folder = self.folder.display();
-        let url = said.split(' ').next().unwrap();
+        let url = self.url();
         let path = env::var("PATH").unwrap();
         // A confined server can write only where its arguments say.
         fs::create_dir_all(shell.home().join("llama-state")).unwrap();

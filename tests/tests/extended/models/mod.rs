@@ -6,6 +6,7 @@ mod checks;
 mod conversations;
 mod faults;
 mod files;
+mod first_answer;
 pub(crate) mod hub;
 mod limits;
 mod split;

@@ -1,7 +1,7 @@
 //! Checks that the README and the tutorial show no command that their tests do not run.
 
 use mesh30k_tests::guide::{Commands, blocks};
-use mesh30k_tests::readme::{GOVERN, README, TEST_NETWORK, section};
+use mesh30k_tests::readme::{FIRST_ANSWER, GOVERN, README, TEST_NETWORK, section};
 
 use super::{ASK, CONNECT, FIRST_TASK, INSTALL, TUTORIAL};
 
@@ -47,7 +47,16 @@ fn untested(page: &str, tested: &[&str]) -> Vec<String> {
 fn every_command_is_run_by_a_test() {
     let mut found = untested(
         README,
-        &[INSTALL, CONNECT, FIRST_TASK, ASK, TEST_NETWORK, GOVERN].map(section),
+        &[
+            INSTALL,
+            FIRST_ANSWER,
+            CONNECT,
+            FIRST_TASK,
+            ASK,
+            TEST_NETWORK,
+            GOVERN,
+        ]
+        .map(section),
     );
     found.extend(untested(TUTORIAL, &[TUTORIAL]));
     assert!(

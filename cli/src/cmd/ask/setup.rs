@@ -1,0 +1,241 @@
+//! First-run setup: offers to start a node and to serve a model, if a question has neither.
+//!
+//! A step is an ordinary command. In a terminal, the user confirms it; elsewhere, the error names
+//! it. It runs as a child process, so that its results stay out of the answer on stdout, and its
+//! signal handlers end with it.
+
+use std::env;
+use std::process::{Command, Stdio};
+
+use anyhow::{Context as _, Error, Result, bail, ensure};
+use mesh30k_api::routes;
+use mesh30k_client::{ApiClient, Liveness, REQUEST_TIMEOUT};
+use mesh30k_models::serving::Settings;
+use mesh30k_models::upstream::Found;
+use mesh30k_tasks_core::models::{AUTO, COUNCIL};
+
+use crate::cmd::model::StarterModel;
+use crate::cmd::node::background::{BackgroundNode, WAIT_MS, wait_until};
+use crate::cmd::questions::{Pool, RequestArgs};
+use crate::confirm::{is_confirmed, is_interactive};
+use crate::exit::{ProgramExit, RefusedError, StoppedError, UsageError};
+use crate::joined::JoinedNode;
+use crate::output::note;
+use crate::session::Session;
+
+const INIT: [&str; 3] = ["init", "home", "--background"];
+const OLLAMA_PORT: u16 = 11_434;
+/// Time for a model to be listed, after its node or its agent has started.
+const LISTING_WAIT_MS: u64 = 15_000;
+const HOW_TO_STOP: &str = "To stop it, run `mesh30k node stop`.";
+
+/// Connects to the node. If `model` leaves the choice to this machine's node, first offers to set
+/// up what is missing.
+pub(super) fn connect(session: &Session, args: &RequestArgs, model: &str) -> Result<Pool> {
+    if ![COUNCIL, AUTO].contains(&model) || session.uses_other_node() {
+        return Pool::connect(session, args);
+    }
+
+    match session.client() {
+        Ok(_) => {}
+        Err(error) if error.is::<StoppedError>() => restart_node(session, error)?,
+        // A node whose directory was moved must not be replaced by a new one.
+        Err(error) if error.is::<UsageError>() && JoinedNode::moved().is_none() => {
+            create_node(session, &error)?;
+        }
+        Err(error) => return Err(error),
+    }
+
+    let pool = Pool::connect(session, args)?;
+    if !needs_model(session, &pool)? {
+        return Ok(pool);
+    }
+    run(&choose_model_command(session, &pool)?)?;
+    wait_for_model(session);
+    Pool::connect(session, args)
+}
+
+/// `missing` is the error that says that this user has no node.
+fn create_node(session: &Session, missing: &Error) -> Result<()> {
+    let init = INIT.map(str::to_owned);
+    let question = format!(
+        "This machine has no node. It can start a private mesh of its own, in the background.\n\
+         To use the models of an existing mesh instead, answer no and run `mesh30k join`.\n\
+         Run {}?",
+        quoted(&init)
+    );
+    if !(is_interactive() && is_confirmed(&question)?) {
+        let serve = StarterModel::for_this_machine(session)?.command();
+        bail!(UsageError(format!(
+            "{missing}. For a model on this machine, run {} and {}",
+            quoted(&init),
+            quoted(&serve)
+        )));
+    }
+
+    run(&init)?;
+    note(format_args!("The node is running. {HOW_TO_STOP}"));
+    Ok(())
+}
+
+/// `stopped` is the error to return if the user declines.
+fn restart_node(session: &Session, stopped: Error) -> Result<()> {
+    let Some(joined) = JoinedNode::find().filter(|_| is_interactive()) else {
+        return Err(stopped);
+    };
+    let question = format!(
+        "The node in {} is not running.\nStart it in the background?",
+        joined.folder.path().display()
+    );
+    if !is_confirmed(&question)? {
+        return Err(stopped);
+    }
+
+    // `join` would wait for the other members, which this node's own models do not need.
+    let mut node = BackgroundNode::start(&joined.folder, Vec::new())?;
+    note(format_args!("The node {}. {HOW_TO_STOP}", node.summary()));
+    let client = ApiClient::new(&joined.api.to_string());
+    wait_until(WAIT_MS, || {
+        node.check_running().is_err() || client.probe(REQUEST_TIMEOUT) == Liveness::Up
+    });
+    node.check_running()?;
+
+    session.client()?;
+    wait_for_model(session);
+    Ok(())
+}
+
+/// Returns whether the question has no model, and this machine's node has never been given one. In
+/// any other case, the gateway answers or says what is wrong.
+fn needs_model(session: &Session, pool: &Pool) -> Result<bool> {
+    // A freeze hides the models.
+    if !pool.trusted_models().is_empty() || !pool.status.freezes.is_empty() {
+        return Ok(false);
+    }
+    let Some(folder) = session.local_node() else {
+        return Ok(false);
+    };
+
+    // `model serve` would replace the settings that the owner has made.
+    let is_configured =
+        Settings::read(folder.path())?.service.is_some() || !pool.own_models()?.is_empty();
+    Ok(!is_configured && pool.operators_servers(None)?.is_empty())
+}
+
+/// Returns the command that the user has confirmed. Fails with advice if there is none.
+fn choose_model_command(session: &Session, pool: &Pool) -> Result<Vec<String>> {
+    let starter = StarterModel::for_this_machine(session)?;
+    // On a public network, the default would offer this machine to everyone.
+    let (options, callers): (&[&str], &str) = if pool.status.kind.is_membership_closed() {
+        (&[], "Members of your mesh can then use the model too.")
+    } else {
+        (
+            &["--allow", "owner"],
+            "Only you can then use the model. The ledger charges fees for listing it.",
+        )
+    };
+    let with_options = |mut words: Vec<String>| {
+        words.extend(options.iter().copied().map(str::to_owned));
+        words
+    };
+    let serve = with_options(starter.command());
+    let others = pool.advice_on_others(None);
+
+    if is_interactive() {
+        note("No chat model is available.");
+        if let Some(advice) = &others {
+            note(format_args!("You can also answer no; {advice}."));
+        }
+
+        let server = ollama_address(env::var("OLLAMA_HOST").ok());
+        if let Some(model) = Found::first_chat_model(&server) {
+            let attach = with_options(attach_command(&model, Some(server.as_str())));
+            let question = format!(
+                "Ollama has the model {model}. {callers}\nRun {}?",
+                quoted(&attach)
+            );
+            if is_confirmed(&question)? {
+                return Ok(attach);
+            }
+        }
+
+        let question = format!(
+            "These downloads suit this machine:\n  {}\n{callers}\nRun {}?",
+            starter.downloads()?.join("\n  "),
+            quoted(&serve)
+        );
+        if is_confirmed(&question)? {
+            return Ok(serve);
+        }
+    }
+
+    let mut advice = vec![
+        format!("to download one, run {}", quoted(&serve)),
+        format!(
+            "to use one of Ollama's, run {}",
+            quoted(&with_options(attach_command("NAME", None)))
+        ),
+    ];
+    advice.extend(others);
+    bail!(RefusedError(format!(
+        "no chat model is available; {}",
+        advice.join("; ")
+    )))
+}
+
+fn attach_command(model: &str, server: Option<&str>) -> Vec<String> {
+    let mut words = vec![
+        "agent".to_owned(),
+        "attach".to_owned(),
+        format!("--model={model}"),
+        "--save".to_owned(),
+    ];
+    words.extend(server.map(|server| format!("--server={server}")));
+    words
+}
+
+/// Returns Ollama's address, given the value of its own variable `OLLAMA_HOST`.
+fn ollama_address(host: Option<String>) -> String {
+    match host.filter(|host| !host.is_empty()) {
+        Some(host) if host.contains(':') => host,
+        Some(host) => format!("{host}:{OLLAMA_PORT}"),
+        None => format!("127.0.0.1:{OLLAMA_PORT}"),
+    }
+}
+
+/// Waits briefly until the node lists a model for the question. The next request reports any fault.
+fn wait_for_model(session: &Session) {
+    wait_until(LISTING_WAIT_MS, || matches!(lists_model(session), Ok(true)));
+}
+
+fn lists_model(session: &Session) -> Result<bool> {
+    let client = session.client()?;
+    let status = client.status()?;
+    let is_private = status.kind.is_membership_closed();
+    let servers = client.call(routes::MODEL_SERVERS)?;
+    Ok(servers
+        .iter()
+        .any(|row| row.model.may_chat() && (is_private || Some(row.host) == status.node)))
+}
+
+fn quoted(arguments: &[String]) -> String {
+    format!("`mesh30k {}`", arguments.join(" "))
+}
+
+/// Runs this program with `arguments`. Its progress and its error go to stderr.
+fn run(arguments: &[String]) -> Result<()> {
+    // The node keeps the working directory, and llama.cpp loads libraries from it. So it must not
+    // be the one in which the user happens to ask.
+    let status = Command::new(env::current_exe()?)
+        .args(arguments)
+        .current_dir("/")
+        .stdin(Stdio::null())
+        .stdout(Stdio::null())
+        .status()
+        .with_context(|| format!("cannot run {}", quoted(arguments)))?;
+
+    let code = status.code().and_then(|code| u8::try_from(code).ok());
+    let code = code.with_context(|| format!("{} has ended ({status})", quoted(arguments)))?;
+    ensure!(code == 0, ProgramExit(code));
+    Ok(())
+}
