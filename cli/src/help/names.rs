@@ -2,17 +2,10 @@
 //! accepted.
 
 /// Commands that this program does not have, and what to do instead.
-pub(super) const ADVICE: &[(&str, &str)] = &[
-    (
-        "node stop",
-        "press Ctrl-C where the node runs, or use `mesh30k node service uninstall`",
-    ),
-    (
-        "node restart",
-        "use `mesh30k node service restart`, or press Ctrl-C where the node runs and start it \
-         again",
-    ),
-];
+pub(super) const ADVICE: &[(&str, &str)] = &[(
+    "node restart",
+    "use `mesh30k node service restart`, or `mesh30k node stop` and then `mesh30k join`",
+)];
 
 /// Other words for the names of commands.
 pub(super) const SYNONYMS: &[(&str, &str)] = &[
