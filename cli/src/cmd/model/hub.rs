@@ -213,7 +213,7 @@ impl HubModel {
     pub(super) fn bytes(&self) -> u64 {
         self.files
             .iter()
-            .fold(0, |sum, file| sum.saturating_add(file.bytes))
+            .fold(0_u64, |sum, file| sum.saturating_add(file.bytes))
     }
 }
 
