@@ -39,6 +39,7 @@ pub(super) use self::definition::{
     MODEL_SLOTS, TIMEOUT_S, TIMEOUT_S_MAX, default_price, restrict_to_owner, saved_allow_list,
 };
 pub(super) use self::log::print_log;
+pub(super) use self::program::{Program, last_line, stop as stop_program};
 pub(super) use self::runner::REGISTER_TIMEOUT;
 pub(super) use self::save::{local_data_dir, unless_interrupted};
 pub(super) use self::trial::wait_listed;

@@ -17,7 +17,6 @@ use mesh30k_terminal::count;
 use mesh30k_types::agent_name::AgentName;
 use serde_json::json;
 
-use self::batch::Batch;
 use crate::cmd::questions::{ParallelArgs, Pool, RequestArgs, request_of};
 use crate::exit::UsageError;
 use crate::output::note;
@@ -83,11 +82,8 @@ impl Ask {
                 self.request
                     .apply(request, &model, json!({ "thorough": thorough }))
             };
-            return Batch::open(session, path, complete)?.run(
-                &pool,
-                &model,
-                pool.parallel(&self.parallel, &model),
-            );
+            let parallel = pool.parallel(&self.parallel, &model);
+            return batch::run(session, path, &pool, &model, parallel, complete);
         }
 
         let mut request = request_of(&whole_question(self.question)?);

@@ -64,13 +64,18 @@ The options apply only to this node. Without any, the command prints them.
 A loaded model finishes its running requests, and then loads again.";
 
 const CHECK_HELP: &str = "Examples:
-  mesh30k model check my-questions.jsonl
-  mesh30k model check sums.jsonl --model qwen3-8b --model council:a,b,qwen3-8b
+  mesh30k model check lab.jsonl --replies replies.jsonl
+  mesh30k model check lab.jsonl --grader-command 'python3 grade.py'
+  mesh30k model check lab --model qwen3-8b --model council
+  mesh30k model check lab --share --every 1d
 
-This node keeps the scores. `auto` and `council` rank the models by them, and
-`council#SET` by one set. A score that is significantly worse than before gives
-exit code 1 and an alert in the node's status. Answers are greedy (temperature 0),
-and have at most 4,096 tokens unless --max-tokens is given.";
+This node keeps the questions, the replies and the score of each server. `auto`
+and `council` choose models by the scores, and calls avoid a server that is
+significantly worse than another one of its model. A score that is significantly
+worse than before gives exit code 1 and an alert in the node's status.
+
+Answers are greedy (temperature 0), and have at most 4,096 tokens unless
+--max-tokens is given. Repeat the command to resume an interrupted check.";
 
 const ENV_HELP: &str = r#"Examples:
   mesh30k model env opencode
@@ -85,7 +90,7 @@ pub(crate) enum Model {
     /// Download a model from Hugging Face or add a GGUF file, share it, and print its name.
     #[command(after_help = ADD_HELP)]
     Add(add::AddArgs),
-    /// Score the models and the council on questions with known answers.
+    /// Score each server of the models on questions with known answers.
     #[command(after_help = CHECK_HELP)]
     Check(check::CheckArgs),
     /// Print the shell settings that connect a coding agent or an SDK to the mesh's models.

@@ -92,7 +92,8 @@ pub enum FindingKind {
     Expiring,
     /// This node takes no new jobs until its owner resumes it.
     Draining,
-    /// A model has scored significantly worse than before in `mesh30k model check`.
+    /// A model has scored significantly worse than before in `mesh30k model check`, or a repeated
+    /// check has failed.
     Model,
 
     // Only in the answers under `/v1/why`.

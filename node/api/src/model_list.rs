@@ -42,21 +42,23 @@ pub struct ModelEntry {
     pub files: Vec<ModelListing>,
     /// The servers whose hosts have responded just now, including the failing ones.
     pub servers: Vec<ModelRow>,
-    /// This node's results of `mesh30k model check`, the set with the most questions first.
+    /// The results of `mesh30k model check`. The set with the most questions comes first, and on
+    /// each set the best server.
     pub scores: Vec<ScoreSummary>,
 }
 
-/// The latest score of a model on a set of questions.
+/// The latest score of a model's server on a set of questions.
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 #[schemars(rename = "ModelScoreSummary")]
 pub struct ScoreSummary {
+    /// The model's address. It also names the host if several have scores.
     pub model: String,
     pub set: AgentName,
     pub right: usize,
     pub questions: usize,
     /// The ends of the 95 % confidence interval of the share of right answers, from 0 to 1.
     pub interval: [f64; 2],
-    /// False if other weights have answered than the model has now.
+    /// False if other weights have answered than the server has now, or if it is not listed.
     pub is_current: bool,
     /// Why the score needs care, for example because the set has few questions.
     pub caveat: Option<String>,

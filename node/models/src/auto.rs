@@ -16,6 +16,7 @@ use mesh30k_types::failure::{Failure, FailureCode};
 use serde_json::json;
 
 use crate::calls::Fallback;
+use crate::scores::Candidate;
 use crate::selection::Selection;
 use crate::{Gateway, OpenAiError, Reply, Request};
 
@@ -83,6 +84,7 @@ impl Gateway {
 
     /// Returns the servers among which a virtual model chooses. They include one that would refuse
     /// the caller only if the request names its models, because the caller then needs that error.
+    /// They do not include a server that calls avoid, or a quarantined one.
     pub(crate) async fn candidates(
         &self,
         selection: &Selection,
@@ -93,6 +95,15 @@ impl Gateway {
             let owner_only = self.models().attached().closed_to_delegates();
             rows.retain(|row| !owner_only.contains(&row.agent));
         }
+
+        let quarantined = self.models().quarantined_agents();
+        rows.retain(|row| !quarantined.contains(&row.agent));
+        self.scores().steer(&mut rows, |row| Candidate {
+            name: row.name,
+            host: row.host,
+            file: Some(row.model.file),
+            is_available: selection.allows(row),
+        });
         Ok(rows)
     }
 

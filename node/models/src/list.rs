@@ -6,12 +6,13 @@
 //! claims.
 
 use std::cmp::Reverse;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use mesh30k_api::model_list::{ModelAdvice, ModelEntry, ModelList, ScoreSummary};
 use mesh30k_api::models::ModelRow;
 use mesh30k_api::scores::{Score, ScoreRow};
-use mesh30k_ledger::types::{AccountId, AgentId};
+use mesh30k_ledger::types::{AccountId, AgentId, MemberName, NodeId};
 use mesh30k_models_core::score::DECISIVE_QUESTIONS_MIN;
 use mesh30k_tasks_core::models::{RequestNeeds, is_virtual};
 
@@ -29,6 +30,8 @@ struct Facts {
     files: Vec<ModelListing>,
     servers: Vec<ModelRow>,
     scores: Arc<[ScoreRow]>,
+    /// The names of the hosts of `scores`, in a private mesh.
+    members: BTreeMap<NodeId, MemberName>,
     /// `None` in a private mesh.
     own_if_public: Option<AccountId>,
     /// The agents that refuse this node's tokens and logins.
@@ -50,10 +53,17 @@ impl Gateway {
         });
         let own_if_public = self.models().own_account_if_public();
         let owner_only = self.models().attached().closed_to_delegates();
+        let scores = self.scores().rows();
+        let hosts: BTreeSet<NodeId> = scores.iter().filter_map(|row| row.score.host).collect();
+        let members = hosts
+            .into_iter()
+            .filter_map(|host| Some((host, self.models().member_name(host)?)))
+            .collect();
         Facts {
             files,
             servers,
-            scores: self.scores().rows(),
+            scores,
+            members,
             own_if_public,
             owner_only,
         }
@@ -82,7 +92,9 @@ impl Facts {
         ModelList {
             models,
             advice,
-            virtual_scores: virtual_rows.map(|row| summary(row, true)).collect(),
+            virtual_scores: virtual_rows
+                .map(|row| summary(row, row.score.model.clone(), true))
+                .collect(),
             omitted_files: 0,
         }
     }
@@ -118,9 +130,16 @@ impl Facts {
         for entry in &mut entries {
             let mut scores: Vec<ScoreSummary> = self
                 .scores_of(entry)
-                .map(|row| summary(row, is_current(&row.score, entry)))
+                .map(|row| self.server_summary(row, entry))
                 .collect();
-            scores.sort_by_key(|score| (!score.is_current, Reverse(score.questions), score.set));
+            scores.sort_by_key(|score| {
+                (
+                    !score.is_current,
+                    Reverse(score.questions),
+                    score.set,
+                    Reverse(score.right),
+                )
+            });
             entry.scores = scores;
         }
         entries
@@ -154,18 +173,46 @@ impl Facts {
     /// Returns the scores under a model's name, also those of weights that it no longer has.
     fn scores_of<'a>(&'a self, entry: &'a ModelEntry) -> impl Iterator<Item = &'a ScoreRow> {
         self.scores.iter().filter(move |row| {
-            let model = &row.score.model;
-            let name = model
-                .rsplit_once('@')
-                .map_or(model.as_str(), |(name, _)| name);
-            *model == entry.address || (entry.owner.is_none() && name == entry.name)
+            // On a public network, anybody can use a name, so only the host tells the owner.
+            let is_of_owner = entry.owner.is_none() || has_listed_host(&row.score, entry);
+            row.score.model == entry.name && is_of_owner
         })
     }
 
+    /// Returns the score of a model's best server on each set.
     fn current_scores<'a>(&'a self, entry: &'a ModelEntry) -> impl Iterator<Item = &'a Score> {
-        self.scores_of(entry)
-            .map(|row| &row.score)
-            .filter(move |score| is_current(score, entry))
+        let mut scores: Vec<&Score> = self.scores_of(entry).map(|row| &row.score).collect();
+        scores.retain(|score| is_current(score, entry));
+        scores.sort_by_cached_key(|score| (score.set, Reverse(score.marks.right())));
+        scores.dedup_by_key(|score| score.set);
+        scores.into_iter()
+    }
+
+    /// Summarises a server's score. It names the host if the model has scores of several.
+    fn server_summary(&self, row: &ScoreRow, entry: &ModelEntry) -> ScoreSummary {
+        let score = &row.score;
+        let has_twin = self
+            .scores_of(entry)
+            .any(|other| other.score.host != score.host);
+        let label = match score.host.filter(|_| has_twin) {
+            Some(host) => match self.members.get(&host) {
+                Some(member) => format!("{}@{member}", entry.name),
+                None => format!("{} on node {host}", entry.name),
+            },
+            None => entry.address.clone(),
+        };
+
+        let mut summary = summary(row, label, is_current(score, entry));
+        if !entry.servers.is_empty() && !has_listed_host(score, entry) {
+            summary.caveat = Some("its server is offline or quarantined".to_owned());
+        } else if summary.is_current
+            && self
+                .current_scores(entry)
+                .any(|best| score.loses_to_twin(best))
+        {
+            summary.caveat = Some("significantly worse than another server".to_owned());
+        }
+        summary
     }
 
     /// Returns the addresses of the available chat models that have a rank, the best first.
@@ -326,7 +373,14 @@ fn is_current(score: &Score, entry: &ModelEntry) -> bool {
     entry.servers.iter().any(|server| score.is_of(server))
 }
 
-fn summary(row: &ScoreRow, is_current: bool) -> ScoreSummary {
+fn has_listed_host(score: &Score, entry: &ModelEntry) -> bool {
+    entry
+        .servers
+        .iter()
+        .any(|server| score.host == Some(server.host))
+}
+
+fn summary(row: &ScoreRow, model: String, is_current: bool) -> ScoreSummary {
     let marks = &row.score.marks;
     let caveat = if !is_current {
         Some("of other weights; check it again")
@@ -336,7 +390,7 @@ fn summary(row: &ScoreRow, is_current: bool) -> ScoreSummary {
         (marks.questions() < DECISIVE_QUESTIONS_MIN).then_some("few questions")
     };
     ScoreSummary {
-        model: row.score.model.clone(),
+        model,
         set: row.score.set,
         right: marks.right(),
         questions: marks.questions(),
@@ -368,6 +422,7 @@ mod tests {
             files: Vec::new(),
             servers: servers.to_vec(),
             scores,
+            members: BTreeMap::new(),
             own_if_public,
             owner_only: Vec::new(),
         }
@@ -410,7 +465,8 @@ mod tests {
 
     #[test]
     fn public_model_of_another_account_ranks_only_by_its_score() {
-        let servers = [row("m", Some(1), OWN), row("m", Some(u64::MAX), OTHER)];
+        let mut servers = [row("m", Some(1), OWN), row("m", Some(u64::MAX), OTHER)];
+        servers[1].host = NodeId(2);
         assert_eq!(
             listed(&servers, &[], Some(OWN)),
             "m@own m@other: Try m@own first."
@@ -419,10 +475,8 @@ mod tests {
             listed(&servers[1..], &[], Some(OWN)),
             "m@other: No model can be recommended yet."
         );
-        let scores = [
-            score("sums", &format!("m@{OWN}"), 50),
-            score("sums", &format!("m@{OTHER}"), 90),
-        ];
+        let mut scores = [score("sums", "m", 50), score("sums", "m", 90)];
+        scores[1].host = Some(NodeId(2));
         assert_eq!(
             listed(&servers, &scores, Some(OWN)),
             "m@other m@own: Use m@other."

@@ -352,7 +352,7 @@ pub(crate) mod tests {
         assert_eq!(order("auto", None, &rows), "m l s");
         assert_eq!(order("auto#sums", None, &rows), "s l m");
         assert_eq!(order("auto:l,m", None, &rows), "l m");
-        assert_eq!(order("auto", Some(OWN), &rows), "l m s");
+        assert_eq!(order("auto", Some(OWN), &rows), "m l s");
         // A score is that of a file, and not of a name.
         rows[3].model.file = Some(Hash::of(b"replaced"));
         assert_eq!(order("auto#sums", None, &rows), "l m s");

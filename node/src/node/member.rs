@@ -25,7 +25,7 @@ use mesh30k_membership::sectors::{LeftBehind, SliStore};
 use mesh30k_membership_core::heartbeat::AgentReport;
 use mesh30k_models::Gateway;
 use mesh30k_models::conversation::ConversationStore;
-use mesh30k_models::scores::Scores;
+use mesh30k_models::scores::{Scores, schedule};
 use mesh30k_models::serving::Serving;
 use mesh30k_native::{Caches, Environments, Runner, RunnerSettings};
 use mesh30k_p2p::AcceptError;
@@ -161,6 +161,7 @@ pub(super) async fn start_member(
         gateway.models().clone(),
         data.path(),
     );
+    schedule::start(gateway.scores().clone(), data.path(), api.address, stop);
     let conflicts = mesh30k_repair::conflicts::start(
         data.conflicts(),
         ledger.reader(),
@@ -244,7 +245,8 @@ fn start_work(
     let shutdown = shutdown.clone();
     let tasks = mesh30k_tasks::start(services, &data.tasks())?;
     let scores = Scores::open(data.path().join("model-scores.json"));
-    let gateway = Gateway::new(mesh30k_models::calls::start(&tasks, &data.tasks())?, scores);
+    let models = mesh30k_models::calls::start(&tasks, &data.tasks(), &scores)?;
+    let gateway = Gateway::new(models, scores);
     let plans = Plans::open(mesh30k_plans::Services {
         ledger,
         mesh,

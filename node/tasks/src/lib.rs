@@ -54,6 +54,7 @@ mod host;
 mod kill_switch;
 mod machine;
 mod meter;
+pub mod own_command;
 mod payment;
 mod requester;
 mod running;

@@ -1,5 +1,6 @@
 //! The parts of the node that both sides of a task use.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -16,7 +17,7 @@ use mesh30k_ledger::features::topology::NodeRecord;
 use mesh30k_ledger::parameters::Parameter;
 use mesh30k_ledger::query;
 use mesh30k_ledger::state::StateError;
-use mesh30k_ledger::types::{AccountId, NetworkKind, NodeId, TimeMs, Uftns};
+use mesh30k_ledger::types::{AccountId, AgentId, NetworkKind, NodeId, TimeMs, Uftns};
 use mesh30k_membership::mesh::MeshHandle;
 use mesh30k_membership::tunnel::Tunnels;
 use mesh30k_native::{Caches, Environments, Runner};
@@ -103,6 +104,11 @@ impl Services {
     /// Returns the kind of the network.
     pub fn kind(&self) -> NetworkKind {
         self.ledger.reader().genesis().kind()
+    }
+
+    /// Returns the quarantined agents of this node's sectors.
+    pub fn quarantined(&self) -> BTreeSet<AgentId> {
+        self.mesh.sectors().registry().quarantined()
     }
 
     /// Returns what a spending token is charged in advance for a task that may cost `max_cost`.

@@ -60,7 +60,7 @@ const EVENT_ID_VARIABLE: &str = "MESH30K_EVENT_ID";
 const EVENT_AT_VARIABLE: &str = "MESH30K_EVENT_AT_US";
 
 #[derive(Clone)]
-pub(super) struct Program {
+pub(in crate::cmd) struct Program {
     pub(super) path: String,
     arguments: Vec<String>,
     environment: BTreeMap<String, String>,
@@ -212,7 +212,7 @@ fn with_last_stderr_line(mut failure: FailRequest, ends: &Receiver<Ended>) -> Fa
     failure
 }
 
-pub(super) fn last_line(output: &[u8]) -> Option<String> {
+pub(in crate::cmd) fn last_line(output: &[u8]) -> Option<String> {
     String::from_utf8_lossy(output)
         .trim_end()
         .lines()
@@ -230,7 +230,7 @@ fn hash_file(path: &Path) -> Result<Hash> {
 
 impl Program {
     /// Checks that `path` is an executable file, or the name of one in `PATH`.
-    pub(super) fn find(path: &str, arguments: &[String]) -> Result<Self> {
+    pub(in crate::cmd) fn find(path: &str, arguments: &[String]) -> Result<Self> {
         Self::locate(path)?;
         Ok(Self {
             path: path.to_owned(),
@@ -308,7 +308,7 @@ impl Program {
     /// Builds the command that starts the program under a reaper, in a new process group. The
     /// program does not inherit the passphrase or any variable that contains an API token. It is
     /// stopped if the spawning thread exits.
-    pub(super) fn command(&self) -> Command {
+    pub(in crate::cmd) fn command(&self) -> Command {
         self.command_with(None)
     }
 
@@ -503,7 +503,7 @@ fn collect(
 }
 
 /// Stops a program and its descendants if they still run, and returns the program's exit status.
-pub(super) fn stop(child: &mut Child) -> io::Result<ExitStatus> {
+pub(in crate::cmd) fn stop(child: &mut Child) -> io::Result<ExitStatus> {
     // The reaper passes SIGTERM on, and sends SIGKILL after the grace period.
     let _ = kill_process(Pid::from_child(child), Signal::TERM);
     let mut left = STOP_MAX;

@@ -211,6 +211,14 @@ fn show(row: &ConflictRow) -> Output {
             fact("reason", format!("{reason:?}"));
         }
     }
+    if let Some(set) = conflict.observation.checked_set()
+        && case.quarantines()
+    {
+        fact(
+            "ends",
+            format!("when it passes the reporter's `mesh30k model check {set}`"),
+        );
+    }
     if !case.is_closed() {
         let decisions = if case.is_open() {
             "uphold|dismiss"
@@ -268,6 +276,25 @@ fn evidence(observation: &Observation) -> Vec<(&'static str, String)> {
             ("received", *found),
         ]),
         Observation::Failure { task } => hashes(&[("task", *task)]),
+        Observation::WorseScore {
+            set,
+            lost,
+            questions,
+        } => {
+            let mut numbers: Vec<String> = questions.iter().map(ToString::to_string).collect();
+            if let more @ 1.. = usize::from(*lost).saturating_sub(questions.len()) {
+                numbers.push(format!("and {more} more"));
+            }
+            vec![
+                ("set", set.to_string()),
+                ("lost", format!("questions {}", numbers.join(", "))),
+                (
+                    "replies",
+                    format!("in checks/{set}/replies, in the reporter's data directory"),
+                ),
+            ]
+        }
+        Observation::NoAnswers { set } => vec![("set", set.to_string())],
     }
 }
 
@@ -276,6 +303,7 @@ fn finding(finding: &Finding, observation: &Observation) -> String {
         (Finding::Nothing, Some(_)) => "the task could not be run again",
         (Finding::Nothing, None) => "on recheck, the host returned no signed answer",
         (Finding::Admitted, _) => "reported by the agent's own host",
+        (Finding::ByOperator, _) => "an operator found this in two checks in a row",
         (Finding::Asked(answer), _) if answer.response.is_wrong() => {
             "on recheck, the host signed a wrong answer"
         }

@@ -112,7 +112,7 @@ pub(super) fn after_check(
     // and the model have one listing.
     let model = publication.publish(session, node, holder.as_ref())?;
 
-    score.model = address(name, own_if_public);
+    score.model.clone_from(name);
     let request = ScoreRequest {
         score,
         is_baseline: false,

@@ -3,6 +3,7 @@
 //! ```text
 //! "What is the capital of Peru?"
 //! {"question": "What is 9 * 60?", "answer": 540, "id": "q2"}
+//! {"question": "Which city lies on the Bosporus?", "answer": ["Istanbul", "Constantinople"]}
 //! {"messages": [{"role": "user", "content": "Hello"}], "max_tokens": 20}
 //! ```
 
@@ -33,7 +34,8 @@ pub(crate) struct Entry {
     pub(crate) request: RequestBody,
     /// The text of the last message.
     pub(crate) question: String,
-    pub(crate) known_answer: Option<String>,
+    /// Each of these is right.
+    pub(crate) known_answers: Vec<String>,
 }
 
 /// The reason why a line is no question.
@@ -52,6 +54,11 @@ pub(crate) enum LineError {
 
 /// Reads a file. A damaged line does not affect the others.
 pub(crate) fn read(path: &Path) -> Result<Vec<Line>> {
+    lines_of(&read_bytes(path)?, path)
+}
+
+/// Reads a file without parsing it. `-` is stdin.
+pub(crate) fn read_bytes(path: &Path) -> Result<Vec<u8>> {
     let shown = path.display();
     let mut bytes = Vec::new();
     let file = File::open(if path == Path::new("-") {
@@ -67,7 +74,13 @@ pub(crate) fn read(path: &Path) -> Result<Vec<Line>> {
             "{shown} has more than {FILE_BYTES_MAX} bytes; split it"
         ))
     );
-    let lines = parse(bytes.strip_prefix("\u{feff}".as_bytes()).unwrap_or(&bytes));
+    Ok(bytes)
+}
+
+/// Parses the content of the file at `path`.
+pub(crate) fn lines_of(bytes: &[u8], path: &Path) -> Result<Vec<Line>> {
+    let shown = path.display();
+    let lines = parse(bytes.strip_prefix("\u{feff}".as_bytes()).unwrap_or(bytes));
     ensure!(
         !lines.is_empty(),
         UsageError(format!("{shown} has no questions"))
@@ -116,17 +129,25 @@ fn parse_line(line: &[u8]) -> Result<Entry, LineError> {
         }
         (None, None) => return Err(LineError::NoQuestion),
     };
-    let known_answer = match &json["answer"] {
-        Value::Null => None,
-        Value::String(answer) => Some(answer.clone()).filter(|answer| !answer.trim().is_empty()),
-        answer => Some(answer.to_string()),
+    let known_answers = match &json["answer"] {
+        Value::Array(answers) => answers.iter().filter_map(answer_text).collect(),
+        answer => answer_text(answer).into_iter().collect(),
     };
     Ok(Entry {
         id: json["id"].clone(),
         request,
         question: question.to_owned(),
-        known_answer,
+        known_answers,
     })
+}
+
+fn answer_text(answer: &Value) -> Option<String> {
+    match answer {
+        Value::Null => None,
+        Value::String(text) if text.trim().is_empty() => None,
+        Value::String(text) => Some(text.clone()),
+        other => Some(other.to_string()),
+    }
 }
 
 #[cfg(test)]
@@ -143,7 +164,7 @@ mod tests {
                     "{} {} {:?} {}",
                     line.number,
                     entry.question,
-                    entry.known_answer,
+                    entry.known_answers,
                     entry.request.names().count()
                 )
             }
@@ -151,12 +172,18 @@ mod tests {
             Err(_) => format!("{} no question", line.number),
         };
         let expected = [
-            "1 a None 1",
-            "3 b Some(\"5\") 1",
+            "1 a [] 1",
+            "3 b [\"5\"] 1",
             "4 not JSON",
             "5 no question",
             "6 not JSON",
         ];
         assert_eq!(Vec::from_iter(parse(file).iter().map(describe)), expected);
+    }
+
+    #[test]
+    fn list_has_the_accepted_answers() {
+        let entry = parse_line(br#"{"question": "a", "answer": ["b", 2, [3, 4], " "]}"#).unwrap();
+        assert_eq!(entry.known_answers, ["b", "2", "[3,4]"]);
     }
 }

@@ -1,5 +1,6 @@
 //! Sends questions to the mesh's models, for `ask` and `model check`.
 
+pub(crate) mod batch;
 pub(crate) mod file;
 mod operators;
 
@@ -35,7 +36,7 @@ const BUSY_BACKOFF: Backoff = Backoff::from_millis(250, 16_000);
 const BUSY_RETRIES: u32 = 8;
 
 /// The options of every request.
-#[derive(Args, Debug)]
+#[derive(Args, Debug, Default)]
 pub(crate) struct RequestArgs {
     /// Limit on the tokens of each model's answer [default: the server's]
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..))]
@@ -52,7 +53,7 @@ pub(crate) struct RequestArgs {
 }
 
 /// How many questions of a file are asked at once.
-#[derive(Args)]
+#[derive(Args, Default)]
 pub(crate) struct ParallelArgs {
     /// Ask N questions at once [default: enough to fill the servers]
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u16).range(1..=i64::from(PARALLEL_MAX)))]
@@ -93,6 +94,26 @@ impl RequestArgs {
             request.set("max_tokens", &max_tokens);
         }
         request.with("model", model).with("mesh30k", &options)
+    }
+
+    /// Returns the purpose and the spending limit as the options of a later command.
+    pub(crate) fn to_options(&self) -> Vec<String> {
+        let purpose = self.purpose.map(|purpose| format!("--purpose={purpose}"));
+        let max_cost = self.max_cost.map(|limit| format!("--max-cost={limit}"));
+        purpose.into_iter().chain(max_cost).collect()
+    }
+}
+
+impl ParallelArgs {
+    /// Returns the user's number, or else enough to fill this many slots.
+    pub(crate) fn or_slots(&self, slots: u32) -> usize {
+        self.parallel
+            .map_or(slots.clamp(1, PARALLEL_MAX.into()) as usize, usize::from)
+    }
+
+    /// Returns the user's number as the option of a later command.
+    pub(crate) fn to_option(&self) -> Option<String> {
+        self.parallel.map(|number| format!("--parallel={number}"))
     }
 }
 
@@ -149,7 +170,7 @@ impl Pool {
         own.map_or_else(|| self.of_operator(model), Ok)
     }
 
-    fn trusted_name(&self, row: &ModelRow) -> Option<String> {
+    pub(crate) fn trusted_name(&self, row: &ModelRow) -> Option<String> {
         if self.status.kind.is_membership_closed() {
             return Some(row.model.id.clone());
         }
@@ -177,8 +198,7 @@ impl Pool {
                 .unwrap_or(1),
             None => slots_of(name),
         };
-        args.parallel
-            .map_or(slots.clamp(1, PARALLEL_MAX.into()) as usize, usize::from)
+        args.or_slots(slots)
     }
 
     /// Sends `requests`, `parallel` at a time, and passes each result to `on_result` with the
@@ -186,7 +206,7 @@ impl Pool {
     ///
     /// Once `on_result` breaks, no new request starts. It still gets the running ones, because they
     /// are paid.
-    pub(crate) fn ask_all(
+    fn ask_all(
         &self,
         requests: &[RequestBody],
         parallel: usize,

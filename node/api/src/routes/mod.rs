@@ -335,9 +335,18 @@ routes! {
         query model_list::ModelListParams => model_list::ModelList;
     /// List the scores by which this node ranks models
     MODEL_SCORES: GET "/v1/model-scores", ReadMesh => Vec<scores::ScoreRow>;
-    /// Store a model's score on a set of questions, and compare it with its baseline
+    /// Store a server's score on a set of questions, and compare it with its baseline
     RECORD_MODEL_SCORE: POST "/v1/model-scores", Administer,
         with scores::ScoreRequest => scores::ScoreRow;
+    /// Start or stop sharing this node's scores on a set with all members
+    SHARE_MODEL_SCORES: POST "/v1/model-scores/share", Administer,
+        with scores::ShareRequest => work::Accepted;
+    /// Quarantine or release the servers of a model after the check of a shared set
+    REVIEW_MODEL_SERVERS: POST "/v1/model-scores/review", Administer,
+        with scores::ReviewRequest => Vec<scores::ReviewRow>;
+    /// List the quarantined agents that serve a language model
+    QUARANTINED_MODEL_SERVERS: GET "/v1/model-servers/quarantined", ReadMesh
+        => Vec<models::ModelRow>;
     /// Apply the model settings in the node's data directory
     RELOAD_MODELS: POST "/v1/served-models/reload", Administer => Vec<models::ServedModelRow>;
     /// Fetch a served model's files, and wait for them

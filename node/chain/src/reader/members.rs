@@ -23,6 +23,15 @@ impl LedgerReader {
         self.without_refused(self.read(query::operators)?)
     }
 
+    /// Returns the members that are [obeyed operators](Self::obeyed_operators). A public network
+    /// has none.
+    pub fn operator_nodes(&self) -> Result<Vec<NodeId>, StateError> {
+        let operators = self.obeyed_operators()?;
+        let mut members = self.read(query::members)?;
+        members.retain(|member| operators.keys.contains(&member.account_key));
+        Ok(members.iter().map(|member| member.node).collect())
+    }
+
     /// Removes the keys of the [refused members](Self::refused_members) from `operators`.
     pub fn without_refused(&self, mut operators: Operators) -> Result<Operators, StateError> {
         for member in self.refused_members()? {

@@ -7,6 +7,7 @@
 //! - [`answer`] finds the final answer in a reply, and decides whether two replies agree.
 //! - [`council`] decides which models to call, and which reply wins. A check's results choose its
 //!   models.
+//! - [`review`] decides from a check which servers of a model are quarantined.
 //! - [`score`] has the statistics of `mesh30k model check`, and ranks models by its results.
 //!
 //! # Example
@@ -25,4 +26,5 @@
 pub mod answer;
 pub mod council;
 mod pattern;
+pub mod review;
 pub mod score;

@@ -35,6 +35,7 @@
 //! - A spending token is charged before the tokens are read, so it never exceeds its limit.
 //! - A host that has missed the replacement or the removal of a model does not answer with the old
 //!   file.
+//! - A quarantined server answers only an operator's calls that name its host.
 //! - A call moves to another server only before its first token. After that, both sides wait out a
 //!   network gap.
 
@@ -58,6 +59,7 @@ pub(crate) use host::ModelHost;
 
 use self::wire::ListedFile;
 use crate::files::Catalog;
+use crate::scores::Scores;
 
 /// A requester tries to reach its host for this long. It covers a network gap of 30 s, and the time
 /// to reconnect.
@@ -68,7 +70,7 @@ const GAP_MAX: Duration = Duration::from_secs(50);
 ///
 /// # Errors
 /// Fails if a lane already has a handler, or the escrows in `dir` cannot be read.
-pub fn start(tasks: &TaskHandle, dir: &Path) -> Result<Models, StartError> {
+pub fn start(tasks: &TaskHandle, dir: &Path, scores: &Scores) -> Result<Models, StartError> {
     let context = tasks.context();
     let services = &context.services;
     let catalog = Arc::new(Catalog::new(Arc::clone(services)));
@@ -76,6 +78,7 @@ pub fn start(tasks: &TaskHandle, dir: &Path) -> Result<Models, StartError> {
         context,
         Arc::clone(tasks.host()),
         Arc::clone(&catalog),
+        scores.clone(),
     ));
     if let Some(data_dir) = dir
         .parent()
@@ -87,6 +90,7 @@ pub fn start(tasks: &TaskHandle, dir: &Path) -> Result<Models, StartError> {
         Arc::clone(context),
         Arc::clone(&host),
         catalog,
+        scores.clone(),
         tasks.call_log().clone(),
         dir,
     )?;

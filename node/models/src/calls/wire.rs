@@ -50,6 +50,9 @@ requests! {
         Piece { id: CallId, offset: u32, piece: Vec<u8> } -> Refusable<()>, within READ_TIME;
         /// The answer for an agent is `None` if it is gone, or if the sender may not call it.
         DescribeAgents { agents: Vec<AgentId> } -> Refusable<Vec<Option<Described>>>;
+        /// Asks for the scores that an operator shares, as JSON. The answer is `None` if that JSON
+        /// has the hash `known`.
+        GetScores { known: Hash } -> Refusable<Option<Vec<u8>>>;
     }
 }
 

@@ -18,9 +18,10 @@ use crate::calls::{CallGroup, Fallback, ModelCall};
 /// the bill.
 pub(super) const MESH_FIELD: &str = "mesh30k";
 /// The options in [`MESH_FIELD`].
-const OPTIONS: [&str; 7] = [
+const OPTIONS: [&str; 8] = [
     "checks",
     "conversation",
+    "host",
     "max_cost_uftns",
     "prefer",
     "progress",
@@ -139,6 +140,7 @@ impl Request {
         check_request(self.endpoint, &body)?;
         Ok(ModelCall {
             model: self.model()?,
+            host: self.option("host")?,
             endpoint: self.endpoint,
             body: body.into(),
             caller: self.caller,

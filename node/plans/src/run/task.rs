@@ -21,7 +21,7 @@ use tokio::time::sleep;
 use super::context::Context;
 use super::message::{Bill, Report, Verdict};
 use super::worker::{POLL, Worker};
-use crate::actions::{Output, StorageBudget, is_at_most_once, native, reuse_key, task};
+use crate::actions::{StorageBudget, is_at_most_once, native, reuse_key, task};
 use crate::services::{blocking, now};
 
 /// Looking for new results takes time for each part, so a large task waits this long per part

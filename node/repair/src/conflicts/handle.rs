@@ -12,16 +12,19 @@ use mesh30k_ledger::types::{AgentId, NodeId, SectorId, TimeMs};
 use mesh30k_membership::mesh::MeshHandle;
 use mesh30k_membership::sectors::voters;
 use mesh30k_membership_core::conflict::{
-    Case, ConflictCounts, ConflictId, ConflictRecord, HandoverTally, ResolveCommand,
+    Case, ConflictCounts, ConflictId, ConflictRecord, HandoverTally, Observation, ResolveCommand,
+    Suspicion,
 };
 use mesh30k_runtime::raft::RaftRuntime;
 use mesh30k_runtime::request::Request;
 use mesh30k_tasks::TaskHandle;
+use mesh30k_types::agent_name::AgentName;
 use mesh30k_types::command::SignedCommand;
 use parking_lot::Mutex;
 
 use super::wire::{
-    CaseFilter, Chain, ConflictError, ConflictRequest, List, Refusable, Reload, Resolve, Show,
+    CaseFilter, Chain, ConflictError, ConflictRequest, List, PassCheck, Refusable, Reload, Report,
+    Resolve, Show,
 };
 
 /// Maximum number of nodes queried concurrently.
@@ -139,6 +142,38 @@ impl ConflictHandle {
     pub async fn reload(&self, agent: AgentId) -> Result<bool, ConflictError> {
         let sector = self.sector_of(agent)?;
         self.ask_sector(sector, Reload { sector, agent }).await
+    }
+
+    /// Quarantines a model's server after this node's checks. Only an operator's report counts.
+    ///
+    /// # Errors
+    /// Returns [`ConflictError`] if the agent does not exist or its coordinator is unreachable.
+    pub async fn report_check(
+        &self,
+        agent: AgentId,
+        observation: Observation,
+    ) -> Result<(), ConflictError> {
+        let sector = self.sector_of(agent)?;
+        let suspicions = vec![Suspicion::new(agent, observation)];
+        self.ask_sector(sector, Report { sector, suspicions }).await
+    }
+
+    /// Ends the quarantine that a check of `set` has caused.
+    ///
+    /// Returns `true` if the agent is no longer quarantined for any reason.
+    ///
+    /// # Errors
+    /// As for [`Self::report_check`]. Also fails if this node is not an operator.
+    pub async fn pass_check(&self, agent: AgentId, set: AgentName) -> Result<bool, ConflictError> {
+        let sector = self.sector_of(agent)?;
+        self.ask_sector(sector, PassCheck { sector, agent, set })
+            .await
+    }
+
+    /// Returns whether `node` is an operator of this private mesh.
+    pub(super) fn is_operator(&self, node: NodeId) -> Result<bool, ConflictError> {
+        let operators = self.ledger.operator_nodes();
+        Ok(operators.map_err(ConflictError::refused)?.contains(&node))
     }
 
     /// Sends a request to the sector's coordinator. If the coordinator is unknown, tries each voter

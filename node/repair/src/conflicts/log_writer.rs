@@ -6,8 +6,6 @@ use std::time::Duration;
 use futures::future::BoxFuture;
 use mesh30k_api::event_log::ChangeKind;
 use mesh30k_arrival_core::event::ConflictKind;
-use mesh30k_ledger::query;
-use mesh30k_ledger::state::StateError;
 use mesh30k_ledger::types::{AgentId, NodeId, Scope, SectorId};
 use mesh30k_membership::sectors::{SharedVoterState, group_of, voters};
 use mesh30k_membership_core::conflict::{
@@ -16,13 +14,14 @@ use mesh30k_membership_core::conflict::{
 };
 use mesh30k_membership_core::lead::SectorEntry;
 use mesh30k_runtime::request::Request as _;
+use mesh30k_types::agent_name::AgentName;
 use mesh30k_types::command::SignedCommand;
 use tracing::Instrument as _;
 
 use super::handle::ConflictHandle;
 use super::wire::{
     BATCH_MAX, CaseFilter, Chain, Challenge, ConflictError, ConflictRequest, Inherit, List,
-    PAGE_MAX, Refusable, Reload, Report, Resolve, Show,
+    PAGE_MAX, PassCheck, Refusable, Reload, Report, Resolve, Show,
 };
 
 /// After this timeout the outcome of a proposal is unknown, and the requester retries.
@@ -112,6 +111,12 @@ impl ConflictHandle {
                     let is_free = writer.read(|log| !log.quarantine().agents.contains(&agent));
                     Reload::answer(&Ok(is_free))
                 }
+                ConflictRequest::PassCheck { sector, agent, set } => {
+                    let writer = self.log_writer(sector)?;
+                    writer.pass_check(from, agent, set).await?;
+                    let is_free = writer.read(|log| !log.quarantine().agents.contains(&agent));
+                    PassCheck::answer(&Ok(is_free))
+                }
             };
             Ok(answer.into())
         })
@@ -198,7 +203,7 @@ impl LogWriter<'_> {
                 .cloned()
                 .collect()
         });
-        if !self.is_trusted(from).map_err(ConflictError::refused)? {
+        if !self.is_trusted(from)? {
             let mut tallies = self.hub.tallies.lock();
             records =
                 tallies
@@ -215,11 +220,8 @@ impl LogWriter<'_> {
 
     /// Returns whether `node` can decide conflicts anyway, as the coordinator or as an operator of
     /// a private mesh.
-    fn is_trusted(&self, node: NodeId) -> Result<bool, StateError> {
-        let operators = self.hub.ledger.obeyed_operators()?;
-        let member = self.hub.ledger.read(|state| query::member(state, node))?;
-        Ok(node == self.hub.mesh.me()
-            || member.is_some_and(|member| operators.keys.contains(&member.account_key)))
+    fn is_trusted(&self, node: NodeId) -> Result<bool, ConflictError> {
+        Ok(node == self.hub.mesh.me() || self.hub.is_operator(node)?)
     }
 
     async fn resolve(&self, signed: SignedCommand<ResolveCommand>) -> Result<Case, ConflictError> {
@@ -285,17 +287,46 @@ impl LogWriter<'_> {
                 .get(agent)
                 .is_some_and(|answer| answer.response.context == expected)
         });
-        if held.is_empty() {
+        let cases = held.into_iter().map(|(number, _)| number).collect();
+        self.release(cases, Rule::Reload).await
+    }
+
+    /// Closes the cases that checks of `set` have opened against an agent.
+    async fn pass_check(
+        &self,
+        from: NodeId,
+        agent: AgentId,
+        set: AgentName,
+    ) -> Result<(), ConflictError> {
+        if !self.hub.is_operator(from)? {
+            return Err(ConflictError::Refused(format!(
+                "node {from} is not an operator, so its checks end no quarantine"
+            )));
+        }
+
+        let _turn = self.voter_state.turn().await;
+        let cases: Vec<u64> = self.read(|log| {
+            log.cases()
+                .filter(|case| case.quarantines() && case.conflict.agent == agent)
+                .filter(|case| case.conflict.observation.checked_set() == Some(set))
+                .map(|case| case.number)
+                .collect()
+        });
+        self.release(cases, Rule::ModelCheck).await
+    }
+
+    async fn release(&self, cases: Vec<u64>, rule: Rule) -> Result<(), ConflictError> {
+        if cases.is_empty() {
             return Ok(());
         }
         let release = Resolution {
             at: self.hub.now(),
             decision: ConflictDecision::Released,
-            by: Decider::Rule(Rule::Reload),
+            by: Decider::Rule(rule),
         };
-        let releases = held
+        let releases = cases
             .into_iter()
-            .map(|(number, _)| (number, release.clone()))
+            .map(|number| (number, release.clone()))
             .collect();
         self.commit(SectorEntry::Resolutions(releases)).await
     }

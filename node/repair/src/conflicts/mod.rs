@@ -12,8 +12,9 @@
 //!    Raft.
 //! 4. Every node tracks the set of quarantined agents and passes it to event delivery.
 //!
-//! The coordinator never trusts a reporter, and accepts a challenge answer only with the host's
-//! signature. A missing answer is not a conflict. Re-execution is rate limited per reporter.
+//! The coordinator accepts a challenge answer only with the host's signature. A missing answer is
+//! not a conflict. Re-execution is rate limited per reporter. The only reports that it trusts are
+//! an operator's checks of a model.
 
 mod handle;
 mod handover;

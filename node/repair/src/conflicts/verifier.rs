@@ -42,8 +42,9 @@ impl ConflictHandle {
         if suspicions.len() < told {
             tracing::debug!(%reporter, reported = told, kept = suspicions.len(), "dropped unfounded suspicions");
         }
-        let is_asked =
-            |it: &Observation| it.receipt().is_none() && !matches!(it, Observation::Failure { .. });
+        let is_asked = |it: &Observation| {
+            matches!(it, Observation::Digest { .. } | Observation::Context { .. })
+        };
         let asked = suspicions
             .iter()
             .filter(|it| is_asked(&it.observation))
@@ -59,6 +60,9 @@ impl ConflictHandle {
         {
             let finding = match (&observation, answers.get(&agent).copied(), work) {
                 (Observation::Failure { .. }, ..) => Finding::Admitted,
+                (Observation::WorseScore { .. } | Observation::NoAnswers { .. }, ..) => {
+                    Finding::ByOperator
+                }
                 (Observation::Repeat { .. } | Observation::Output { .. }, _, Some(work)) => {
                     self.re_execute(reporter, work).await?
                 }
@@ -107,6 +111,9 @@ impl ConflictHandle {
                 reporter == post.me() && *expected == self.arrival.context_hash(post.context())
             }
             Observation::Failure { .. } => reporter == agent.node,
+            Observation::WorseScore { .. } | Observation::NoAnswers { .. } => {
+                self.is_operator(reporter) == Ok(true)
+            }
             Observation::Repeat { receipt, .. } | Observation::Output { receipt, .. } => post
                 .host_key(agent.node)
                 .is_some_and(|key| receipt.is_signed_by_host(&key, post.context())),

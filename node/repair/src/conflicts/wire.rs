@@ -11,6 +11,7 @@ use mesh30k_membership_core::conflict::{
 };
 use mesh30k_runtime::request::DISK_TIME;
 use mesh30k_runtime::{lanes, requests};
+use mesh30k_types::agent_name::AgentName;
 use mesh30k_types::command::SignedCommand;
 
 /// Maximum number of cases or records per response. This keeps a response under 800 KiB.
@@ -41,6 +42,10 @@ requests! {
         /// A voter hands over a part of an earlier generation's log. The answer is whether the log
         /// now has each record.
         Inherit { sector: SectorId, generation: u32, history: Vec<Case> } -> Refusable<Vec<bool>>,
+            within WRITE_TIME;
+        /// An operator says that a model's server has passed its check of this set. The answer is
+        /// whether the agent has left quarantine.
+        PassCheck { sector: SectorId, agent: AgentId, set: AgentName } -> Refusable<bool>,
             within WRITE_TIME;
     }
 }

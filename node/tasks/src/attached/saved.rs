@@ -20,28 +20,24 @@ use std::time::Duration;
 use mesh30k_api::agents::{
     DEFINITION_BYTES_MAX, SAVED_AGENTS_DIR, SAVED_AGENTS_MAX, SavedRow, definition_file,
 };
-use mesh30k_api::tokens::API_TOKEN_VARIABLE;
 use mesh30k_ledger::types::{Hash, TimeMs};
-use mesh30k_platform::process::own_executable;
 use mesh30k_runtime::clock::{monotonic, wall_ms};
 use mesh30k_runtime::shared_tick;
 use mesh30k_runtime::supervise::{RestartDelay, spawn, spawn_blocking, spawn_restarted};
 use mesh30k_types::agent_name::AgentName;
 use parking_lot::Mutex;
-use tokio::io::AsyncReadExt as _;
-use tokio::process::{Child, ChildStderr, Command};
+use tokio::process::Child;
 use tokio::task::JoinHandle;
 use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
 
 use super::attachment::one_line;
+use crate::own_command::{own_command, wait_for_exit};
 
 /// Interval between checks for new, changed and deleted files.
 const SCAN_INTERVAL: Duration = Duration::from_secs(1);
 /// Time for an agent's process to stop before it is killed. It gives its own program 5 s.
 const STOP_TIMEOUT: Duration = Duration::from_secs(10);
-/// Number of bytes kept from the end of the process's stderr. The last line explains a failure.
-const STDERR_TAIL_BYTES: usize = 2 << 10;
 
 /// A handle to the supervisor of saved agents. Clones share the same state.
 #[derive(Clone)]
@@ -162,29 +158,20 @@ impl SavedAgents {
     /// Runs the agent's process once. Returns why it exited, or `None` if the supervisor stopped
     /// it.
     async fn run(&self, file: &Path, revision: Hash) -> Option<String> {
-        let mut command = match own_executable() {
-            Ok(program) => Command::new(program),
+        let mut command = match own_command(self.0.api) {
+            Ok(command) => command,
             Err(error) => return Some(format!("cannot find the node's executable: {error}")),
         };
         command
-            .arg0("mesh30k")
             .args(["agent", "run"])
             .arg(file)
-            .env("MESH30K_API", format!("http://{}", self.0.api));
-        // An inherited token is meant for another node, and would replace this node's owner token.
-        command.env_remove(API_TOKEN_VARIABLE);
-        command
-            .stdin(Stdio::piped())
-            .stdout(Stdio::null())
-            .stderr(Stdio::piped())
-            .process_group(0);
+            .stdin(Stdio::piped());
         let mut child = match command.spawn() {
             Ok(child) => child,
             Err(error) => return Some(format!("cannot start the agent's process: {error}")),
         };
         let stdin = child.stdin.take();
-        let stderr = child.stderr.take();
-        let mut exit = Box::pin(exit_reason(&mut child, stderr));
+        let mut exit = Box::pin(exit_reason(&mut child));
         tokio::select! {
             reason = &mut exit => return self.revision(file).await.filter(|now| *now == revision).map(|_| reason),
             () = self.changed(file, revision) => {}
@@ -277,25 +264,12 @@ fn revision_of(file: &Path) -> io::Result<Option<Hash>> {
 }
 
 /// Waits for the process to exit. Returns its error message, or else its exit status.
-async fn exit_reason(child: &mut Child, stderr: Option<ChildStderr>) -> String {
-    let mut tail = Vec::new();
-    let mut bytes = vec![0; STDERR_TAIL_BYTES];
-    if let Some(mut stderr) = stderr {
-        while let Ok(count @ 1..) = stderr.read(&mut bytes).await {
-            tail.extend(bytes.iter().take(count).copied());
-            tail.drain(..tail.len().saturating_sub(STDERR_TAIL_BYTES));
-        }
+async fn exit_reason(child: &mut Child) -> String {
+    match wait_for_exit(child).await {
+        Ok((_, Some(message))) => one_line(&message),
+        Ok((status, None)) => format!("the agent's process ended ({status})"),
+        Err(error) => format!("the agent's process ended ({error})"),
     }
-    let status = child
-        .wait()
-        .await
-        .map_or_else(|error| error.to_string(), |status| status.to_string());
-    let tail = String::from_utf8_lossy(&tail);
-    let error = tail
-        .lines()
-        .rev()
-        .find_map(|line| line.strip_prefix("mesh30k: "));
-    error.map_or_else(|| format!("the agent's process ended ({status})"), one_line)
 }
 
 #[cfg(test)]

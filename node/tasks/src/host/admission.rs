@@ -186,13 +186,7 @@ impl Host {
                 order.inputs.len()
             )));
         }
-        if services
-            .mesh
-            .sectors()
-            .registry()
-            .quarantined()
-            .contains(&agent)
-        {
+        if services.quarantined().contains(&agent) {
             return Err(Failure::unavailable(format!(
                 "agent {agent} is quarantined"
             )));

@@ -262,7 +262,7 @@ def scores_rank_the_models_and_a_loss_raises_an_alert():
     follow(None, None, None)
     same(ask("hi", "auto").model, "175b-verification")
     scores = {row["score"]["model"]: row["score"] for row in json.loads(user.run("model", "check", "sums.jsonl", "--json"))}
-    same(set(scores), {*MODELS, "council#sums"})
+    same(set(scores), set(MODELS))
     same(scores[MODELS[1]]["marks"], "".join(str(int(is_right(it, it["responses"][MODELS[1]]))) for it in records))
     same([ask("hi", model).model for model in ("auto", "auto#sums")], ["gpt-4", "gpt-4"])
     assert re.search(r"gpt-4 +sums +\d+\.\d %", user.run("model", "list"))

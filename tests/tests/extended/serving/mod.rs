@@ -47,6 +47,11 @@ fn official_clients_ask_a_council() {
 }
 
 #[test]
+fn pool_acts_on_its_checks() {
+    run(Path::new("python3"), "checks.py");
+}
+
+#[test]
 fn simulated_cards_are_shared_by_memory() {
     run(Path::new("python3"), "cards.py");
 }

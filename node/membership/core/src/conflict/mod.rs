@@ -12,8 +12,9 @@
 //!    [`Rule`]s. A [`Case`] that no rule decides stays open until an operator sends a
 //!    [`ResolveCommand`].
 //!
-//! An automatic rule quarantines an agent only on evidence signed by the agent's own host. Log
-//! records are hash-chained and never edited, and a closed case never reopens.
+//! An automatic rule quarantines an agent only on evidence signed by the agent's own host, or on
+//! an operator's check of a model. Log records are hash-chained and never edited, and a closed case
+//! never reopens.
 
 mod case;
 mod challenge;

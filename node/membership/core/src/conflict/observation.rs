@@ -6,11 +6,14 @@ use borsh::{BorshDeserialize, BorshSerialize};
 use mesh30k_arrival_core::event::{ConflictKind, EventId};
 use mesh30k_ledger::features::escrow::TaskReceipt;
 use mesh30k_ledger::types::Hash;
+use mesh30k_types::agent_name::AgentName;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 /// Maximum number of bytes stored of a wrong answer.
 pub const MAX_STORED_ANSWER_BYTES: usize = 96;
+/// Maximum number of lost questions that an observation names.
+const NAMED_QUESTIONS_MAX: usize = 100;
 /// The highest priority. The operator is notified immediately.
 pub const URGENT: u8 = 4;
 
@@ -49,15 +52,48 @@ pub enum Observation {
     },
     /// The agent's own host reported that the agent failed a task.
     Failure { task: Hash },
+    /// In two checks by an operator, a model's server was clearly worse than another one or than
+    /// before.
+    WorseScore {
+        /// The name of the set of questions.
+        set: AgentName,
+        /// Number of questions that it has lost.
+        lost: u16,
+        /// The first of them, counted from 1.
+        questions: Vec<u16>,
+    },
+    /// In two checks by an operator, a model's server failed the questions without any reply.
+    NoAnswers { set: AgentName },
 }
 
 impl Observation {
+    /// Returns the observation of a server that has lost the questions with these indexes.
+    pub fn worse_score(set: AgentName, lost: &[usize]) -> Self {
+        let narrow = |number: usize| u16::try_from(number).unwrap_or(u16::MAX);
+        let named = lost.iter().take(NAMED_QUESTIONS_MAX);
+        Self::WorseScore {
+            set,
+            lost: narrow(lost.len()),
+            questions: named.map(|index| narrow(index.saturating_add(1))).collect(),
+        }
+    }
+
+    /// Returns the set of questions, if this comes from a check of a model.
+    pub const fn checked_set(&self) -> Option<AgentName> {
+        match self {
+            Self::WorseScore { set, .. } | Self::NoAnswers { set } => Some(*set),
+            _ => None,
+        }
+    }
+
     pub const fn kind(&self) -> ConflictKind {
         match self {
             Self::Digest { .. } | Self::Repeat { .. } => ConflictKind::DataContradiction,
             Self::Context { .. } => ConflictKind::ContextDivergence,
             Self::Output { .. } => ConflictKind::HashMismatch,
-            Self::Failure { .. } => ConflictKind::CapabilityMismatch,
+            Self::Failure { .. } | Self::WorseScore { .. } | Self::NoAnswers { .. } => {
+                ConflictKind::CapabilityMismatch
+            }
         }
     }
 
@@ -65,7 +101,10 @@ impl Observation {
     pub const fn priority(&self) -> u8 {
         match self {
             Self::Failure { .. } => 1,
-            Self::Digest { .. } | Self::Context { .. } => 2,
+            Self::Digest { .. }
+            | Self::Context { .. }
+            | Self::WorseScore { .. }
+            | Self::NoAnswers { .. } => 2,
             // This ranks higher because a requester may have paid for the wrong output.
             Self::Repeat { .. } => 3,
             Self::Output { .. } => URGENT,
@@ -80,7 +119,11 @@ impl Observation {
     }
 
     pub(super) const fn is_too_large(&self) -> bool {
-        matches!(self, Self::Digest { said, .. } if said.len() > MAX_STORED_ANSWER_BYTES)
+        match self {
+            Self::Digest { said, .. } => said.len() > MAX_STORED_ANSWER_BYTES,
+            Self::WorseScore { questions, .. } => questions.len() > NAMED_QUESTIONS_MAX,
+            _ => false,
+        }
     }
 
     pub fn receipt(&self) -> Option<&TaskReceipt> {
@@ -99,6 +142,8 @@ impl fmt::Display for Observation {
             Self::Repeat { .. } => "wrong task output",
             Self::Output { .. } => "output hash mismatch",
             Self::Failure { .. } => "task failure",
+            Self::WorseScore { .. } => "worse score in a check",
+            Self::NoAnswers { .. } => "no answers in a check",
         })
     }
 }

@@ -60,6 +60,8 @@ pub enum Finding {
     },
     /// The coordinator re-executed the task and obtained an output with this hash.
     Ran(Hash),
+    /// The reporter is an operator of a private mesh.
+    ByOperator,
 }
 
 /// The rule that decided a conflict automatically.
@@ -87,6 +89,8 @@ pub enum Rule {
     RepeatedRun,
     /// The agent reloaded its context, which is now correct.
     Reload,
+    /// An operator has checked the model on questions with known answers.
+    ModelCheck,
 }
 
 impl Conflict {
@@ -94,6 +98,10 @@ impl Conflict {
     pub fn ruling(&self) -> Option<(ConflictDecision, Rule)> {
         let (holds, rule) = match (&self.observation, &self.finding) {
             (Observation::Failure { .. }, Finding::Admitted) => (true, Rule::Provenance),
+            (
+                Observation::WorseScore { .. } | Observation::NoAnswers { .. },
+                Finding::ByOperator,
+            ) => (true, Rule::ModelCheck),
             (Observation::Digest { .. }, Finding::Asked(answer)) => {
                 (answer.response.is_wrong(), Rule::RepeatedRun)
             }
@@ -147,6 +155,7 @@ impl fmt::Display for Rule {
             Self::Majority => "the majority of hosts",
             Self::RepeatedRun => "a repeated run",
             Self::Reload => "a reload of its context",
+            Self::ModelCheck => "an operator's check of the model",
         })
     }
 }

@@ -41,6 +41,24 @@ fn answer(agent: u64, lies: bool) -> SignedChallengeResponse {
     .sign(&context(), &key(1))
 }
 
+#[test]
+fn model_check_quarantines_only_on_an_operators_word() {
+    let lost = Vec::from_iter(0..10_000);
+    let observation = Observation::worse_score("lab".parse().unwrap(), &lost);
+    assert!(!observation.is_too_large());
+
+    for (finding, quarantined) in [(Finding::Nothing, 0), (Finding::ByOperator, 1)] {
+        let conflict = Conflict {
+            observation: observation.clone(),
+            finding,
+            ..accused(1, None)
+        };
+        let mut log = ConflictLog::default();
+        log.append(AT, vec![conflict]);
+        assert_eq!(log.counts().quarantined, quarantined);
+    }
+}
+
 /// Builds a conflict about `agent`. `lies` selects a wrong answer (`Some(true)`), a correct answer
 /// (`Some(false)`) or no answer (`None`).
 fn accused(agent: u64, lies: Option<bool>) -> Conflict {

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use futures::future::join_all;
 use mesh30k_api::models::ModelRow;
-use mesh30k_ledger::types::{AgentId, NodeId, Skill, TimeMs, Uftns};
+use mesh30k_ledger::types::{AgentId, Hash, NodeId, Skill, TimeMs, Uftns};
 use mesh30k_membership_core::agent_state::AgentState;
 use mesh30k_membership_core::registry::{Breadth, Query, RegistryView, Search, draw};
 use mesh30k_runtime::clock::monotonic;
@@ -263,6 +263,34 @@ impl Directory {
             .get(&address)
             .and_then(|cached| cached.models.get(&agent))
             .map_or(1, |it| it.row.slots)
+    }
+
+    /// Returns the `file` of a server's model, or `None` if its host has not described it.
+    pub(super) fn file(&self, address: ModelAddress, server: &Server) -> Option<Option<Hash>> {
+        let services = &self.context.services;
+        let agent = server.terms.agent;
+        if server.host == services.me() {
+            return services.attached.model(agent).map(|model| model.file);
+        }
+        let remote = self.remote.lock();
+        Some(remote.get(&address)?.models.get(&agent)?.row.model.file)
+    }
+
+    /// Returns the quarantined servers on one host or on all. No search of the registry finds them.
+    pub(super) async fn quarantined(&self, only_host: Option<NodeId>) -> Vec<ModelRow> {
+        let services = &self.context.services;
+        let agents = services.quarantined();
+        let roster = services.mesh.roster();
+        let hosts: BTreeSet<NodeId> = agents
+            .iter()
+            .filter_map(|agent| Some(roster.agents.get(agent)?.node))
+            .filter(|host| only_host.is_none_or(|only| only == *host))
+            .take(LISTED_MAX)
+            .collect();
+
+        let described = join_all(hosts.into_iter().map(|host| self.describe(host))).await;
+        let rows = described.into_iter().flatten().map(|it| it.row);
+        rows.filter(|row| agents.contains(&row.agent)).collect()
     }
 
     pub(super) async fn list(&self) -> Vec<ModelRow> {

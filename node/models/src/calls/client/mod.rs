@@ -11,6 +11,7 @@ mod link;
 mod reservation;
 mod session;
 mod settings;
+mod shared_scores;
 
 use std::collections::BTreeSet;
 use std::path::Path;
@@ -32,7 +33,7 @@ use mesh30k_tasks::call_log::CallLog;
 use mesh30k_tasks::engine::Context;
 use mesh30k_tasks_core::caller::{Caller, Payer};
 use mesh30k_tasks_core::models::{
-    Endpoint, MODEL_ID_BYTES_MAX, ModelAddress, Router, check_request_size, is_candidate,
+    Endpoint, MODEL_ID_BYTES_MAX, ModelAddress, Owners, Router, check_request_size, is_candidate,
     large_request_bytes,
 };
 use mesh30k_types::failure::{Failure, FailureCode};
@@ -48,6 +49,7 @@ use self::link::Link;
 use self::session::Session;
 use super::ModelHost;
 use crate::files::Catalog;
+use crate::scores::Scores;
 
 /// Maximum size of the large requests of all calls in progress, in bytes. The API also limits each
 /// token, but a call outlives its client until the host has closed it.
@@ -58,6 +60,8 @@ const LARGE_REQUESTS_BYTES_MAX: usize = 512 << 20;
 pub struct ModelCall {
     /// The model's exact name, optionally followed by `@ACCOUNT`, `@MEMBER` or `@*`.
     pub model: String,
+    /// The only host that may answer, whatever its scores.
+    pub host: Option<NodeId>,
     pub endpoint: Endpoint,
     /// The request's JSON, at most 32 MiB.
     pub body: Bytes,
@@ -98,6 +102,7 @@ struct Shared {
     link: Arc<Link>,
     directory: Arc<Directory>,
     catalog: Arc<Catalog>,
+    scores: Scores,
     descriptions: Descriptions,
     debts: Arc<Debts>,
     router: Mutex<Router>,
@@ -117,6 +122,7 @@ impl Models {
         context: Arc<Context>,
         host: Arc<ModelHost>,
         catalog: Arc<Catalog>,
+        scores: Scores,
         log: CallLog,
         dir: &Path,
     ) -> Result<Self, FileError> {
@@ -126,11 +132,16 @@ impl Models {
             Arc::clone(&link),
             &dir.join("model-escrows"),
         )?;
+        if context.services.kind().is_membership_closed() {
+            let services = Arc::clone(&context.services);
+            shared_scores::follow(services, Arc::clone(&link), scores.clone());
+        }
         Ok(Self(Arc::new(Shared {
             directory: Arc::new(Directory::new(Arc::clone(&context), Arc::clone(&link))),
             descriptions: Descriptions::new(Arc::clone(&link)),
             debts,
             catalog,
+            scores,
             context,
             link,
             router: Mutex::default(),
@@ -219,6 +230,15 @@ impl Models {
         self.0.directory.fresh_list().await
     }
 
+    /// Returns the quarantined agents that serve a model. It asks their hosts now.
+    pub async fn list_quarantined(&self) -> Vec<ModelRow> {
+        self.0.directory.quarantined(None).await
+    }
+
+    pub(crate) fn quarantined_agents(&self) -> BTreeSet<AgentId> {
+        self.0.context.services.quarantined()
+    }
+
     /// Returns the agents of embedding models, rerankers and candidates. They take no tasks, but
     /// the registry lists them like chat models. The list may be 2 s old.
     pub async fn agents_that_cannot_chat(&self) -> BTreeSet<AgentId> {
@@ -269,7 +289,10 @@ impl Models {
         {
             call.settings = settings::with_defaults(call.settings, &token)?;
         }
-        let address = self.address(&call.model)?;
+        let mut address = self.address(&call.model)?;
+        if let Some(host) = call.host {
+            address = self.on_host(address, host)?;
+        }
         check_request_size(&call.body)?;
         let memory = self.reserve_memory(call.body.len())?;
         // A separate task closes the call and settles its bill even if the caller loses interest.
@@ -281,6 +304,24 @@ impl Models {
             Box::pin(session.run(address)).map(move |()| drop(memory)),
         );
         Answer::first(receiver, entry).await
+    }
+
+    /// Limits an address to one host. An account has at most one node.
+    fn on_host(&self, address: ModelAddress, host: NodeId) -> Result<ModelAddress, Failure> {
+        let Some(node) = self.0.context.services.node(host) else {
+            return Err(Failure::invalid(format!(
+                "there is no node {host}; `mesh30k model list --json` has the hosts"
+            )));
+        };
+        if matches!(address.owners, Owners::Only(owner) if owner != node.account) {
+            return Err(Failure::invalid(format!(
+                "node {host} has another owner than the model's name says; leave out one of them"
+            )));
+        }
+        Ok(ModelAddress {
+            owners: Owners::Only(node.account),
+            ..address
+        })
     }
 
     /// Reserves the memory of a request.

@@ -12,7 +12,7 @@ use mesh30k_api::models::ModelBill;
 use mesh30k_ledger::features::carbon::Footprint;
 use mesh30k_ledger::features::pricing::Price;
 use mesh30k_ledger::query;
-use mesh30k_ledger::types::{AgentId, Hash, NetworkKind, Purpose, SpanMs, TimeMs, Uftns};
+use mesh30k_ledger::types::{AgentId, Hash, NetworkKind, NodeId, Purpose, SpanMs, TimeMs, Uftns};
 use mesh30k_runtime::clock::monotonic;
 use mesh30k_runtime::supervise::spawn;
 use mesh30k_sandbox::energy::Energy;
@@ -36,7 +36,8 @@ use super::link::{LinkError, RETRY_PAUSE};
 use super::reservation::Reservation;
 use super::{ModelCall, Shared};
 use crate::calls::host::MEASURED_TOKENS_MIN;
-use crate::calls::wire::{Batch, CallId, Close, Completed, Consumption, READ_TIME};
+use crate::calls::wire::{Batch, CallId, Close, Completed, Consumption, READ_TIME, Terms};
+use crate::scores::Candidate;
 
 /// Maximum number of servers that one call tries.
 const SERVERS_MAX: usize = 5;
@@ -214,11 +215,10 @@ impl Session {
         address: ModelAddress,
         tried: &BTreeSet<AgentId>,
     ) -> Result<Option<Server>, Failure> {
-        let mut servers = self
-            .shared
-            .directory
-            .servers(address, tried.is_empty())
-            .await?;
+        let mut servers = match self.call.host {
+            Some(host) => Box::pin(self.servers_on(host, address)).await?,
+            None => self.servers_in_service(address, tried.is_empty()).await?,
+        };
         if let Some(rate_max) = self.call.rate_max {
             servers.retain(|server| server.terms.rate <= rate_max);
         }
@@ -231,6 +231,7 @@ impl Session {
                 self.prompt.estimated_tokens,
             ),
         };
+        self.avoid_worse_servers(address, &mut servers, needs);
         let fits = self.shared.directory.fits(address, &servers, needs);
         let ratings = self.shared.directory.ratings(
             address,
@@ -259,6 +260,71 @@ impl Session {
             .group
             .spread(&agents, |agent| Some(server_of(agent)?.host), choose)
             .and_then(server_of))
+    }
+
+    /// Returns a model's servers without the quarantined ones, which this node's own agents and the
+    /// directory's cache may include.
+    async fn servers_in_service(
+        &self,
+        address: ModelAddress,
+        is_cached: bool,
+    ) -> Result<Vec<Server>, Failure> {
+        let mut servers = self.shared.directory.servers(address, is_cached).await?;
+        let quarantined = self.shared.context.services.quarantined();
+        servers.retain(|server| !quarantined.contains(&server.terms.agent));
+        if servers.is_empty() {
+            return Err(Failure::unavailable(format!(
+                "{} is quarantined; see `mesh30k mesh conflict list`",
+                address.name
+            )));
+        }
+        Ok(servers)
+    }
+
+    /// Returns the server on the host that the call names. If it is quarantined, its host decides
+    /// whether the caller may check it.
+    async fn servers_on(
+        &self,
+        host: NodeId,
+        address: ModelAddress,
+    ) -> Result<Vec<Server>, Failure> {
+        let directory = &self.shared.directory;
+        let name = address.name;
+        let quarantined = directory.quarantined(Some(host)).await;
+        if let Some(row) = quarantined.iter().find(|row| row.name == name) {
+            let terms = Terms {
+                agent: row.agent,
+                rate: row.price_uftns,
+            };
+            return Ok(vec![Server { host, name, terms }]);
+        }
+
+        match directory.servers(address, true).await {
+            // Other hosts may serve the model, so its name is not unknown.
+            Err(failure) if failure.code == FailureCode::NotFound => Err(Failure::absent(format!(
+                "node {host} does not serve {name}; see `mesh30k model list`"
+            ))),
+            servers => servers,
+        }
+    }
+
+    /// Removes each server that a check has found worse than another one that suits the request.
+    fn avoid_worse_servers(
+        &self,
+        address: ModelAddress,
+        servers: &mut Vec<Server>,
+        needs: RequestNeeds,
+    ) {
+        let directory = &self.shared.directory;
+        self.shared.scores.steer(servers, |server| {
+            let fits = directory.fits(address, &[*server], needs);
+            Candidate {
+                name: server.name,
+                host: server.host,
+                file: directory.file(address, server),
+                is_available: fits.iter().all(|(_, fit)| *fit <= Fit::Cold),
+            }
+        });
     }
 
     /// Runs the call on a chosen server, and settles it. Also returns whether a part of the answer

@@ -41,9 +41,10 @@ use self::generation::Generation;
 pub(super) use self::generation::MEASURED_TOKENS_MIN;
 use super::wire::{
     Batch, CallId, Close, Consumption, DESCRIBED_MAX, DescribeAgents, DescribeModels, Described,
-    GetReceipt, ModelRequest, Open, Paid, Piece, Read, Served, Start, Terms,
+    GetReceipt, GetScores, ModelRequest, Open, Paid, Piece, Read, Served, Start, Terms,
 };
 use crate::files::Catalog;
+use crate::scores::Scores;
 
 /// Long-poll timeout of a read.
 const HOLD: Duration = Duration::from_secs(1);
@@ -61,6 +62,7 @@ pub(crate) struct ModelHost {
     /// Signs receipts, and keeps the credit of each account.
     tasks: Arc<Host>,
     catalog: Arc<Catalog>,
+    scores: Scores,
     state: Mutex<State>,
     /// Changes with every payment.
     payments: watch::Sender<()>,
@@ -83,7 +85,12 @@ struct Agent {
 }
 
 impl ModelHost {
-    pub(crate) fn new(context: &Context, tasks: Arc<Host>, catalog: Arc<Catalog>) -> Self {
+    pub(crate) fn new(
+        context: &Context,
+        tasks: Arc<Host>,
+        catalog: Arc<Catalog>,
+        scores: Scores,
+    ) -> Self {
         let services = Arc::clone(&context.services);
         let executor = Arc::clone(&context.executor);
         Self {
@@ -91,6 +98,7 @@ impl ModelHost {
             executor,
             tasks,
             catalog,
+            scores,
             state: Mutex::default(),
             payments: watch::Sender::new(()),
         }
@@ -162,6 +170,9 @@ impl ModelHost {
             }
             ModelRequest::DescribeAgents { agents } => {
                 DescribeAgents::answer(&Ok(self.describe_agents(&node()?, &agents)))
+            }
+            ModelRequest::GetScores { known } => {
+                GetScores::answer(&Ok(self.scores.published(known)))
             }
             ModelRequest::Start { open, read } => {
                 let is_complete = open.body.len() == open.body_bytes as usize;
@@ -344,19 +355,20 @@ impl ModelHost {
             kind.check(&id, open.endpoint)
                 .map_err(|wrong| Failure::invalid(wrong.to_string()))?;
         }
-        if services
-            .mesh
-            .sectors()
-            .registry()
-            .quarantined()
-            .contains(&agent)
-        {
+        if services.quarantined().contains(&agent) && !self.may_be_check(from, open)? {
             return Err(Failure::unavailable(format!(
                 "agent {agent} is quarantined"
             )));
         }
         self.executor.kill_switch.check_agent(agent)?;
         Ok(row.slots.into())
+    }
+
+    /// Returns whether a call may belong to an operator's check, which can end a quarantine. An
+    /// operator's node sends no other call to a quarantined server.
+    fn may_be_check(&self, from: &NodeRecord, open: &Open) -> Result<bool, Failure> {
+        let operators = self.services.ledger.reader().operator_nodes()?;
+        Ok(open.caller.has_owner_rights() && operators.contains(&from.id))
     }
 
     async fn read(&self, from: NodeId, read: Read) -> Result<Batch, Failure> {

@@ -1,0 +1,286 @@
+//! Makes the score of one server: asks it, grades its replies, and saves them with their marks.
+
+use std::collections::BTreeSet;
+use std::path::Path;
+
+use anyhow::{Context as _, Result, bail};
+use mesh30k_api::models::ModelBill;
+use mesh30k_api::scores::Score;
+use mesh30k_ledger::types::{Hash, NodeId, Uftns};
+use mesh30k_models_core::answer::FinalAnswer;
+use mesh30k_runtime::private_file;
+use mesh30k_tasks_core::models::is_virtual;
+use serde_json::{Value, json};
+
+use super::asking::{self, Ending, Replies, Reply, Start};
+use super::grading::{self, Mark, MarkBasis};
+use super::set::{Exercise, Grader, QuestionSet};
+use super::target::Target;
+use crate::cmd::agent::Program;
+use crate::cmd::questions::batch::Batch;
+use crate::cmd::questions::{ParallelArgs, Pool, RequestArgs};
+
+pub(super) struct Examiner<'a> {
+    pub(super) pool: &'a Pool,
+    pub(super) set: &'a QuestionSet,
+    request: &'a RequestArgs,
+    parallel: &'a ParallelArgs,
+    /// The set's grader, with a model's name as its requests need it.
+    grader: Option<Grader>,
+}
+
+/// A score, and what it rests on.
+pub(super) struct Measurement {
+    pub(super) score: Score,
+    pub(super) marks: Vec<Mark>,
+    /// The message of the first refusal.
+    pub(super) refusal: Option<String>,
+    /// Number of a council's answers for which the strongest model was called.
+    pub(super) escalated: usize,
+    /// The journals of the replies and of a grading model's verdicts.
+    journals: (Batch<Reply>, Option<Batch<bool>>),
+}
+
+impl Measurement {
+    /// Deletes the journals, so that the next check asks afresh.
+    pub(super) fn finish(self) -> Result<Score> {
+        let (replies, verdicts) = self.journals;
+        replies.finish()?;
+        if let Some(verdicts) = verdicts {
+            verdicts.finish()?;
+        }
+        Ok(self.score)
+    }
+}
+
+impl<'a> Examiner<'a> {
+    pub(super) fn new(
+        pool: &'a Pool,
+        set: &'a QuestionSet,
+        request: &'a RequestArgs,
+        parallel: &'a ParallelArgs,
+    ) -> Result<Self> {
+        let mut grader = set.settings.grader.clone();
+        if let Some(Grader::Model(model)) = &mut grader {
+            *model = pool.resolve(model)?;
+        }
+        Ok(Self {
+            pool,
+            set,
+            request,
+            parallel,
+            grader,
+        })
+    }
+
+    /// Scores a target. `lines` gets its replies as JSON lines, even if the grader then fails.
+    pub(super) fn measure(
+        &self,
+        target: &Target,
+        start: Start,
+        lines: &mut String,
+    ) -> Result<Measurement> {
+        let (journal, replies) = self.ask(target, start)?;
+
+        // A virtual model has no single server.
+        let bills = replies.iter().filter_map(|reply| reply.bill);
+        let mut servers: BTreeSet<(NodeId, Option<Hash>)> = bills
+            .filter(|_| !is_virtual(&target.model))
+            .map(|bill| (bill.host, bill.file))
+            .collect();
+        if servers.len() > 1 {
+            journal.finish()?;
+            bail!("different files or servers have answered under this name; check it again");
+        }
+
+        let (marks, verdicts) = match self.grade(target, &replies, start) {
+            Ok(graded) => graded,
+            Err(error) => {
+                *lines = self.lines(target, &replies, &[]);
+                let advice = "the replies are kept, and the next check grades them";
+                return Err(error.context(format!("the grader has failed ({advice})")));
+            }
+        };
+        *lines = self.lines(target, &replies, &marks);
+        let name = format!("{}.jsonl", target.file_stem()?);
+        private_file::replace(&self.set.folder.replies().join(name), lines.as_bytes())?;
+
+        let refusal = replies.iter().find(|it| it.ending == Ending::Refused);
+        Ok(Measurement {
+            score: self.score(target, servers.pop_first(), &replies, &marks),
+            marks,
+            refusal: refusal.map(|reply| reply.text.clone()),
+            escalated: replies.iter().filter(|reply| reply.is_escalated).count(),
+            journals: (journal, verdicts),
+        })
+    }
+
+    fn ask(&self, target: &Target, start: Start) -> Result<(Batch<Reply>, Vec<Reply>)> {
+        let model = &target.model;
+        let mut requests = Vec::new();
+        for exercise in &self.set.exercises {
+            let request = asking::request_of(exercise, &self.set.settings, model);
+            let options = json!({ "host": target.host });
+            requests.push(self.request.apply(request, model, options));
+        }
+        let parallel = match &target.server {
+            Some(server) => self.parallel.or_slots(server.slots),
+            None => self.pool.parallel(self.parallel, model),
+        };
+
+        let name = format!("{}.replies", target.file_stem()?);
+        let path = start.journal(self.set.folder.unfinished().join(name))?;
+        let (mut journal, mut replies) = Replies::open(path, requests, target)?;
+        let ended = journal.run(self.pool, &target.label, parallel, |slot, result| {
+            replies.accept(slot, result)
+        });
+        Ok((journal, replies.finish(ended)?))
+    }
+
+    /// Returns one mark for each reply, and the journal of a grading model.
+    fn grade(
+        &self,
+        target: &Target,
+        replies: &[Reply],
+        start: Start,
+    ) -> Result<(Vec<Mark>, Option<Batch<bool>>)> {
+        let pairs = || self.set.exercises.iter().zip(replies);
+        let mut marks: Vec<Mark> = pairs()
+            .map(|(exercise, reply)| grading::by_rules(exercise, reply))
+            .collect();
+
+        // A grader decides on every complete reply, and sees no other.
+        let complete: Vec<(&Exercise, &Reply)> = pairs()
+            .filter(|(_, reply)| reply.ending == Ending::Complete)
+            .collect();
+        let (verdicts, journal) = match &self.grader {
+            None => return Ok((marks, None)),
+            Some(Grader::Command { command, directory }) => {
+                let verdicts = grade_by_command(command, directory, target, &complete)?;
+                (verdicts, None)
+            }
+            Some(Grader::Model(model)) => {
+                let (verdicts, journal) = self.grade_by_model(model, target, &complete, start)?;
+                (verdicts, Some(journal))
+            }
+        };
+
+        let by_rule = marks
+            .iter_mut()
+            .filter(|mark| matches!(mark.basis, MarkBasis::Rule(_)));
+        for (mark, is_right) in by_rule.zip(verdicts) {
+            *mark = Mark {
+                is_right,
+                basis: MarkBasis::Grader,
+            };
+        }
+        Ok((marks, journal))
+    }
+
+    fn grade_by_model(
+        &self,
+        model: &str,
+        target: &Target,
+        pairs: &[(&Exercise, &Reply)],
+        start: Start,
+    ) -> Result<(Vec<bool>, Batch<bool>)> {
+        let requests = pairs
+            .iter()
+            .map(|(exercise, reply)| grading::grader_request(exercise, reply))
+            .map(|request| self.request.apply(request, model, Value::Null))
+            .collect();
+        let name = format!("{}.verdicts", target.file_stem()?);
+        let path = start.journal(self.set.folder.unfinished().join(name))?;
+        let (mut journal, mut verdicts) = Batch::<bool>::open(path, requests, None)?;
+
+        let label = format!("{model} grades {}", target.label);
+        let parallel = self.pool.parallel(self.parallel, model);
+        journal.run(self.pool, &label, parallel, |slot, result| {
+            let line = pairs[slot.index].0.line;
+            let is_right = grading::read_verdict(&result?)
+                .with_context(|| format!("{model} cannot grade the reply to line {line}"))?;
+            verdicts[slot.index] = Some(is_right);
+            slot.save(is_right)
+        })?;
+        Ok((verdicts.into_iter().flatten().collect(), journal))
+    }
+
+    /// Returns one JSON line for each reply. A reply without a mark has null in its place.
+    fn lines(&self, target: &Target, replies: &[Reply], marks: &[Mark]) -> String {
+        let mut lines = String::new();
+        for (index, (exercise, reply)) in self.set.exercises.iter().zip(replies).enumerate() {
+            let mark = marks.get(index);
+            let mut json = describe(target, exercise, reply);
+            json["is_right"] = json!(mark.map(|mark| mark.is_right));
+            json["basis"] = json!(mark.map(|mark| mark.basis));
+            lines.push_str(&format!("{json}\n"));
+        }
+        lines
+    }
+
+    /// `server` is the host and the file that have answered.
+    fn score(
+        &self,
+        target: &Target,
+        server: Option<(NodeId, Option<Hash>)>,
+        replies: &[Reply],
+        marks: &[Mark],
+    ) -> Score {
+        let pairs = self.set.exercises.iter().zip(replies);
+        let answers =
+            pairs.map(|(exercise, reply)| Some(final_answer(exercise, reply)?.fingerprint()));
+        let bills = replies.iter().filter_map(|reply| reply.bill);
+        let tokens = bills.clone().map(|bill| bill.usage.tokens()).sum();
+        let bill = bills.reduce(ModelBill::plus);
+        Score {
+            set: self.set.name(),
+            questions: self.set.digest,
+            model: target.model.clone(),
+            host: server.map(|(host, _)| host),
+            file: server.and_then(|(_, file)| file),
+            parameters: target.server.as_ref().and_then(|it| it.model.parameters),
+            marks: marks.iter().map(|mark| mark.is_right).collect(),
+            answers: answers.collect(),
+            wall_ms: replies.iter().map(|reply| reply.wall_ms).sum(),
+            tokens,
+            cost_uftns: bill.map_or(Uftns::ZERO, |bill| bill.cost_uftns),
+            carbon_ug: bill.map_or(0, |bill| bill.carbon_ug),
+        }
+    }
+}
+
+fn grade_by_command(
+    command: &str,
+    directory: &Path,
+    target: &Target,
+    pairs: &[(&Exercise, &Reply)],
+) -> Result<Vec<bool>> {
+    let shell = Program::find("/bin/sh", &["-c".to_owned(), command.to_owned()])?;
+    let lines: Vec<String> = pairs
+        .iter()
+        .map(|(exercise, reply)| format!("{}\n", describe(target, exercise, reply)))
+        .collect();
+    grading::by_command(shell.command(), directory, &lines)
+}
+
+/// Returns a reply with its question, as a grading command and the user get it.
+fn describe(target: &Target, exercise: &Exercise, reply: &Reply) -> Value {
+    let final_answer = final_answer(exercise, reply);
+    json!({
+        "line": exercise.line,
+        "id": exercise.id,
+        "question": exercise.text,
+        "answer": exercise.answers,
+        "model": target.model,
+        "host": target.host,
+        "reply": reply.text,
+        "final_answer": final_answer.as_ref().map(FinalAnswer::text),
+    })
+}
+
+fn final_answer(exercise: &Exercise, reply: &Reply) -> Option<FinalAnswer> {
+    if reply.ending != Ending::Complete {
+        return None;
+    }
+    exercise.question.final_answer(&reply.text)
+}

@@ -1,0 +1,187 @@
+//! A batch of requests that resumes after an interruption.
+//!
+//! Each answer goes to a journal, until the caller has finished with all of them. An answer is
+//! found by its request, so a request that was edited meanwhile is sent again.
+
+use std::collections::BTreeMap;
+use std::fs::File;
+use std::ops::ControlFlow;
+use std::path::PathBuf;
+
+use anyhow::{Context as _, Result};
+use mesh30k_client::ClientError;
+use mesh30k_client::models::ChatAnswer;
+use mesh30k_files::journal::{Format, Journal};
+use mesh30k_ledger::types::Hash;
+use mesh30k_models::RequestBody;
+use mesh30k_terminal::count;
+use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
+
+use super::Pool;
+use crate::exit::RefusedError;
+use crate::output::note;
+use crate::progress::Progress;
+
+const FORMAT: Format = Format {
+    name: "answers",
+    version: 1,
+};
+
+#[derive(Serialize, Deserialize)]
+struct Saved<T> {
+    key: Hash,
+    answer: T,
+}
+
+/// A request that has no answer yet.
+struct Pending {
+    /// Its place among the requests of [`Batch::open`].
+    index: usize,
+    key: Hash,
+}
+
+/// Requests whose answers are saved as `T`.
+pub(crate) struct Batch<T> {
+    journal: Journal<Saved<T>>,
+    /// The file whose lock keeps a second command away from the journal, and its path.
+    lock: (File, PathBuf),
+    pending: Vec<Pending>,
+    /// The request of each of `pending`.
+    requests: Vec<RequestBody>,
+}
+
+/// The place of one request's answer. If nothing is saved there, the next run asks again.
+pub(crate) struct Slot<'a, T> {
+    /// The request's place among those of [`Batch::open`].
+    pub(crate) index: usize,
+    key: Hash,
+    journal: &'a mut Journal<Saved<T>>,
+}
+
+impl<T: Serialize + DeserializeOwned> Batch<T> {
+    /// Opens or creates the journal at `path`. Also returns the saved answer to each request.
+    ///
+    /// An answer counts only for the `model_file` for which it was saved.
+    pub(crate) fn open(
+        path: PathBuf,
+        requests: Vec<RequestBody>,
+        model_file: Option<Hash>,
+    ) -> Result<(Self, Vec<Option<T>>)> {
+        let lock_path = path.with_added_extension("lock");
+        let lock = File::create(&lock_path)
+            .with_context(|| format!("cannot create {}", lock_path.display()))?;
+        lock.try_lock()
+            .map_err(|_| RefusedError("another command is asking these questions".to_owned()))?;
+
+        let (journal, saved) = match Journal::<Saved<T>>::open(path.clone(), FORMAT) {
+            Err(error) if error.is_not_found() => (Journal::create(path, FORMAT, &[])?, Vec::new()),
+            opened => {
+                opened.context("cannot resume; delete this file to ask all questions again")?
+            }
+        };
+        let mut saved: BTreeMap<Hash, T> = saved
+            .into_iter()
+            .map(|Saved { key, answer }| (key, answer))
+            .collect();
+
+        let mut batch = Self {
+            journal,
+            lock: (lock, lock_path),
+            pending: Vec::new(),
+            requests: Vec::new(),
+        };
+        let model_file = model_file.unwrap_or(Hash::ZERO);
+        let mut answers = Vec::new();
+        // A question that occurs twice gets two answers.
+        let mut occurrences = BTreeMap::<Hash, u64>::new();
+        for (index, request) in requests.into_iter().enumerate() {
+            let content = Hash::of(&identity(&request));
+            let occurrence = occurrences.entry(content).or_default();
+            *occurrence += 1;
+            let key = Hash::derive(
+                "mesh30k ask question v1",
+                &[
+                    content.as_bytes(),
+                    &occurrence.to_le_bytes(),
+                    model_file.as_bytes(),
+                ],
+            );
+
+            let answer = saved.remove(&key);
+            if answer.is_none() {
+                batch.pending.push(Pending { index, key });
+                batch.requests.push(request);
+            }
+            answers.push(answer);
+        }
+
+        let resumed = answers.len() - batch.pending.len();
+        if resumed > 0 {
+            note(format_args!(
+                "Resuming with {} from an earlier run.",
+                count(resumed, "answer")
+            ));
+        }
+        Ok((batch, answers))
+    }
+
+    /// Sends the requests that have no answer, and shows the progress under `label`.
+    ///
+    /// The first error of `on_result` stops the run, and is returned. `on_result` still gets the
+    /// results of the running requests.
+    pub(crate) fn run(
+        &mut self,
+        pool: &Pool,
+        label: &str,
+        parallel: usize,
+        mut on_result: impl FnMut(Slot<'_, T>, Result<ChatAnswer, ClientError>) -> Result<()>,
+    ) -> Result<()> {
+        let requests = std::mem::take(&mut self.requests);
+        let mut progress = Progress::of_questions(label, requests.len());
+        let mut answered = 0;
+        let mut stop = None;
+        pool.ask_all(&requests, parallel, |place, result| {
+            let Pending { index, key } = self.pending[place];
+            let slot = Slot {
+                index,
+                key,
+                journal: &mut self.journal,
+            };
+            progress.hide();
+            if let Err(error) = on_result(slot, result) {
+                stop.get_or_insert(error);
+            }
+
+            answered += 1;
+            progress.show(answered);
+            if stop.is_some() {
+                ControlFlow::Break(())
+            } else {
+                ControlFlow::Continue(())
+            }
+        });
+        stop.map_or(Ok(()), Err)
+    }
+
+    /// Deletes the journal, so that the next run asks every question again.
+    pub(crate) fn finish(self) -> Result<()> {
+        self.journal.delete()?;
+        Ok(mesh30k_files::remove(&self.lock.1)?)
+    }
+}
+
+impl<T: Serialize + DeserializeOwned> Slot<'_, T> {
+    /// Returns when the answer is on disk.
+    pub(crate) fn save(self, answer: T) -> Result<()> {
+        let key = self.key;
+        Ok(self.journal.append_durably(&[Saved { key, answer }])?)
+    }
+}
+
+/// Returns the parts of a request that can change its answer. A higher spending limit cannot, and
+/// is a way to resume.
+pub(crate) fn identity(request: &RequestBody) -> Vec<u8> {
+    let thorough = request.value("mesh30k")["thorough"].clone();
+    request.clone().with("mesh30k", &thorough).to_bytes()
+}

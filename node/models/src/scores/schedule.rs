@@ -1,0 +1,185 @@
+//! Repeated checks: the node runs `mesh30k model check SET` for each file
+//! `checks/SET/schedule.json` in its data directory.
+//!
+//! No API route writes these files, because a set can name a grading command, and a token must not
+//! allow running commands. One check runs at a time.
+
+use std::collections::BTreeMap;
+use std::net::SocketAddr;
+use std::path::{Path, PathBuf};
+use std::process::Stdio;
+use std::time::Duration;
+use std::{fs, io};
+
+use mesh30k_files::if_present;
+use mesh30k_ledger::types::TimeMs;
+use mesh30k_runtime::private_file::{self, FileError};
+use mesh30k_runtime::shared_tick;
+use mesh30k_runtime::supervise::spawn_restarted;
+use mesh30k_tasks::own_command::{own_command, wait_for_exit};
+use mesh30k_tasks::{blocking, now};
+use mesh30k_types::agent_name::AgentName;
+use serde::{Deserialize, Serialize};
+use tokio_util::sync::CancellationToken;
+
+use super::Scores;
+
+/// The directory with one folder for each saved set, in the node's data directory.
+pub const CHECKS_DIR: &str = "checks";
+/// The file with a set's [`Schedule`], in its folder.
+pub const SCHEDULE_FILE: &str = "schedule.json";
+
+/// The loop polls, because a timer would not notice a new file or a change of the wall clock.
+const POLL_INTERVAL: Duration = Duration::from_secs(2);
+/// How long after the node's start an overdue check waits for the hosts of the models.
+const GRACE_MS: u64 = 120_000;
+
+/// When and how the node repeats a check.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct Schedule {
+    /// The time from the end of one run to the start of the next.
+    pub every_ms: u64,
+    /// The options of `mesh30k model check`.
+    pub options: Vec<String>,
+}
+
+type Schedules = BTreeMap<AgentName, Result<Schedule, FileError>>;
+
+struct Scheduler {
+    scores: Scores,
+    folder: PathBuf,
+    api: SocketAddr,
+    started: TimeMs,
+    /// When the last run of each scheduled set has ended.
+    ended: BTreeMap<AgentName, TimeMs>,
+}
+
+/// Repeats the scheduled checks in `data_dir` until `stop` is cancelled. `api` is the node's own.
+pub fn start(scores: Scores, data_dir: &Path, api: SocketAddr, stop: &CancellationToken) {
+    let scheduler = Scheduler {
+        scores,
+        folder: data_dir.join(CHECKS_DIR),
+        api,
+        started: now(),
+        ended: BTreeMap::new(),
+    };
+    spawn_restarted(
+        "model-checks",
+        (scheduler, stop.clone()),
+        |(scheduler, stop)| {
+            Box::pin(async move {
+                stop.run_until_cancelled(scheduler.run()).await;
+            })
+        },
+    );
+}
+
+impl Schedule {
+    /// Returns the time of the next run, on a node that has started at `started`.
+    pub(super) fn due(&self, last_ended: TimeMs, started: TimeMs) -> TimeMs {
+        let ready = started.plus_ms(self.every_ms.min(GRACE_MS));
+        last_ended.plus_ms(self.every_ms).max(ready)
+    }
+}
+
+impl Scheduler {
+    async fn run(&mut self) {
+        loop {
+            shared_tick::sleep(POLL_INTERVAL).await;
+            let folder = self.folder.clone();
+            match blocking(move || read_schedules(&folder)).await {
+                Ok(schedules) => self.run_most_overdue(schedules).await,
+                Err(error) => {
+                    tracing::warn!(rate_limited = true, %error, "cannot read the repeated checks");
+                }
+            }
+        }
+    }
+
+    async fn run_most_overdue(&mut self, schedules: Schedules) {
+        self.ended.retain(|set, _| schedules.contains_key(set));
+        self.scores
+            .0
+            .failed_checks
+            .lock()
+            .retain(|set, _| schedules.contains_key(set));
+
+        let mut upcoming = Vec::new();
+        for (set, schedule) in schedules {
+            match schedule {
+                Ok(schedule) => {
+                    let due = schedule.due(self.last_ended(set), self.started);
+                    upcoming.push((due, set, schedule));
+                }
+                Err(error) => self.set_failure(set, Some(error.to_string())),
+            }
+        }
+        upcoming.retain(|(due, ..)| *due <= now());
+        let Some((_, set, schedule)) = upcoming.into_iter().min_by_key(|(due, ..)| *due) else {
+            return;
+        };
+
+        tracing::debug!(%set, "starting a repeated check");
+        let failure = match Box::pin(self.check(set, &schedule)).await {
+            Ok(failure) => failure,
+            Err(error) => Some(format!("its process failed: {error}")),
+        };
+        self.set_failure(set, failure);
+        self.ended.insert(set, now());
+    }
+
+    /// Before the first run, this is the time of the set's latest score. So neither a restart nor
+    /// a later check by hand moves the schedule.
+    fn last_ended(&mut self, set: AgentName) -> TimeMs {
+        let view = self.scores.view();
+        let latest = view.book.own.iter().rfind(|row| row.score.set == set);
+        let checked = latest.map_or(TimeMs(0), |row| row.checked);
+        *self.ended.entry(set).or_insert(checked)
+    }
+
+    /// Runs one check, and returns its error message if it has one.
+    async fn check(&self, set: AgentName, schedule: &Schedule) -> io::Result<Option<String>> {
+        let mut command = own_command(self.api)?;
+        command
+            .args(["model", "check", set.as_str()])
+            .args(&schedule.options)
+            // There, no file can have the set's name and be taken for the questions.
+            .current_dir(&self.folder)
+            .stdin(Stdio::null())
+            .kill_on_drop(true);
+
+        let mut child = command.spawn()?;
+        let (status, message) = wait_for_exit(&mut child).await?;
+        if status.success() {
+            return Ok(None);
+        }
+        let reason = message.unwrap_or_else(|| format!("its process ended ({status})"));
+        Ok(Some(reason))
+    }
+
+    fn set_failure(&self, set: AgentName, failure: Option<String>) {
+        let mut failed_checks = self.scores.0.failed_checks.lock();
+        match failure {
+            Some(reason) => failed_checks.insert(set, reason),
+            None => failed_checks.remove(&set),
+        };
+    }
+}
+
+fn read_schedules(folder: &Path) -> io::Result<Schedules> {
+    let mut schedules = Schedules::new();
+    for entry in if_present(fs::read_dir(folder))?.into_iter().flatten() {
+        let entry = entry?;
+        let Ok(set) = entry.file_name().to_string_lossy().parse::<AgentName>() else {
+            continue;
+        };
+        if entry.path().is_dir()
+            && let Some(schedule) =
+                private_file::load::<Option<Schedule>>(&entry.path().join(SCHEDULE_FILE))
+                    .transpose()
+        {
+            schedules.insert(set, schedule);
+        }
+    }
+    Ok(schedules)
+}
