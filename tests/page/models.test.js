@@ -45,14 +45,17 @@ async function ask(model, question) {
 
 /** Checks that the terminal has the page's advice, and the same words for each model. */
 async function agreesWithTerminal() {
-  const [advice, table] = (await ana.run('model', 'list')).split('\n\n');
+  const listed = await ana.run('model', 'list');
+  const [advice, table] = listed.split('\n\n');
   assert.equal(advice.replaceAll('\n', ' ').replaceAll('`', ''), `${await page.textContent('#advice-title')} ${await page.textContent('#advice-reasons')}`);
   const shown = await rows('#model-list');
   const printed = table.split('\n').slice(1, 1 + shown.length).map((line) => {
     const [name, kind, state, context, parameters, score, speed] = line.trim().split(/ {2,}/);
     const number = (text) => text.replace(',', ' ').replace('-', '–');
     const size = parameters === '-' ? '' : ` · ${parameters} parameters`;
-    return [`${name} ${kind}${size}`, state, score, `${number(context)} tokens of context`, `${number(speed)} tokens/s`];
+    // The terminal has a score's caveat in its table of scores.
+    const caveat = listed.match(new RegExp(`^ *${name} +sums .*( few questions)$`, 'm'))?.[1] ?? '';
+    return [`${name} ${kind}${size}`, state, score + caveat, `${number(context)} tokens of context`, `${number(speed)} tokens/s`];
   });
   assert.deepEqual(shown, printed);
 }

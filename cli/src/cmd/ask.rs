@@ -100,7 +100,7 @@ impl Ask {
         let answer = pool
             .client
             .chat_with_progress(&request, |progress| printer.print(progress));
-        printer.finish()?;
+        printer.finish(answer.as_ref().ok())?;
         Ok(show::answer(session, &model, &answer?))
     }
 }

@@ -41,7 +41,7 @@ const ADD_HELP: &str = "Examples:
   mesh30k model add tuned-v3.gguf --name tuned --replace --check lab
 
 With --check, the old file keeps answering until the new one has passed. If it
-does not pass, the exit code is 1. `mesh30k model rollback` undoes a replacement.
+does not pass, the exit code is 1. To undo a replacement, use `model rollback`.
 Repeat the command to resume an interrupted download.
 Every node of the mesh can download the model.
 HF_TOKEN gives access to gated repositories, and HF_ENDPOINT selects a mirror.";

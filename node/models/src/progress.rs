@@ -59,7 +59,11 @@ impl Progress {
                 let bytes = choice.text.len();
                 if has_ended || bytes > read_bytes + read_bytes / SEARCH_PARTS {
                     read_bytes = bytes;
-                    let start = sent_bytes.max(bytes - choice.answer().len());
+                    // Thoughts without an opening tag show only at their end. That tag is then sent too.
+                    let start = match sent_bytes {
+                        0 => bytes - choice.answer().len(),
+                        sent_bytes => sent_bytes,
+                    };
                     if let Some(text) = choice.text.get(start..).filter(|it| !it.is_empty()) {
                         sent_bytes = bytes;
                         let piece = TextPiece { text: text.into() };

@@ -280,7 +280,7 @@ impl ApiState {
             return warnings;
         };
         warnings.extend(about(Kind::Down, member.mesh.gone()));
-        warnings.extend(about(Kind::Model, member.gateway.scores().alerts(now)));
+        warnings.extend(about(Kind::Model, member.gateway.alerts(now)));
         warnings.extend(about(
             Kind::Arrival,
             timing_attack(member.arrival.warm_up().locked),

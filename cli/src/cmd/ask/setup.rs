@@ -116,6 +116,15 @@ fn needs_model(session: &Session, pool: &Pool) -> Result<bool> {
         return Ok(false);
     };
 
+    let quarantined = pool.client.call(routes::QUARANTINED_MODEL_SERVERS)?;
+    if let Some(server) = quarantined.first() {
+        bail!(RefusedError(format!(
+            "no chat model is available, and a server of {} is quarantined; see `mesh30k mesh \
+             conflict list`",
+            server.name
+        )));
+    }
+
     // `model serve` would replace the settings that the owner has made.
     let is_configured =
         Settings::read(folder.path())?.service.is_some() || !pool.own_models()?.is_empty();
@@ -170,6 +179,7 @@ fn choose_model_command(session: &Session, pool: &Pool) -> Result<Vec<String>> {
     }
 
     let mut advice = vec![
+        "if a member should serve one, see `mesh30k model list` and `mesh30k status`".to_owned(),
         format!("to download one, run {}", quoted(&serve)),
         format!(
             "to use one of Ollama's, run {}",

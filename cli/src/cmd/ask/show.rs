@@ -52,6 +52,8 @@ pub(super) struct Printer<'a> {
     session: &'a Session,
     /// The last character on stdout.
     last: Option<char>,
+    /// The length of the text that has arrived.
+    bytes: usize,
 }
 
 impl<'a> Printer<'a> {
@@ -59,11 +61,15 @@ impl<'a> Printer<'a> {
         Self {
             session,
             last: None,
+            bytes: 0,
         }
     }
 
     /// Breaks if stdout cannot be written.
     pub(super) fn print(&mut self, event: ChatProgress) -> ControlFlow<()> {
+        if let ChatProgress::Text(text) = &event {
+            self.bytes += text.len();
+        }
         match event {
             ChatProgress::Call(call) => note(progress(self.session, &call)),
             ChatProgress::Text(text) if self.last.is_none() => {
@@ -77,10 +83,18 @@ impl<'a> Printer<'a> {
         }
     }
 
-    /// Ends the answer's last line.
-    pub(super) fn finish(mut self) -> Result<()> {
+    /// Ends the answer's last line. `answer` is absent if it has broken off.
+    pub(super) fn finish(mut self, answer: Option<&ChatAnswer>) -> Result<()> {
         if self.last.is_some_and(|last| last != '\n') {
             self.write("\n");
+        }
+        if answer.is_some_and(|answer| answer.text.len() < self.bytes) {
+            let mut out = Output::empty();
+            out.hint(
+                "Warning: the text up to </think> is the model's thoughts, whose start its server \
+                 does not mark. The field `answer` of --json has none.",
+            );
+            emit(out)?;
         }
         output::complete()
     }

@@ -290,18 +290,20 @@ impl Meeting {
         );
         let calls: Vec<Source> = self.calls.iter().map(|call| call.source.clone()).collect();
 
-        // No call fails in a check, so it says nothing about a council that has lost one.
-        let has_failure = calls
-            .iter()
-            .any(|call| matches!(call.state, SourceState::Failed { .. }));
+        let mut warnings = self.seats.warnings.clone();
+        if let Some(stand_in @ 1..) = winner
+            && calls[stand_in].duty == Duty::Single
+        {
+            warnings.push(self.seats.stand_in_warning(&calls[stand_in].model));
+        }
         Sources {
             outcome,
             model: winner.map(|winner| calls[winner].model.clone()),
             winner,
             votes: report::votes(self.council.votes()),
+            in_check: self.seats.in_check(outcome, &calls),
             calls,
-            in_check: self.seats.in_check(outcome).filter(|_| !has_failure),
-            warnings: self.seats.warnings.clone(),
+            warnings,
             wall_ms: elapsed_ms(self.started),
         }
     }

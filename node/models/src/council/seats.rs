@@ -5,7 +5,7 @@ use std::cmp::Reverse;
 
 use mesh30k_api::models::ModelRow;
 use mesh30k_api::scores::{Score, results};
-use mesh30k_api::sources::CheckedOutcome;
+use mesh30k_api::sources::{CheckedOutcome, Source, SourceState};
 use mesh30k_models_core::council::{Mode, Outcome, Panel, choose, track_record};
 use mesh30k_tasks_core::models::{Fit, RequestNeeds};
 use mesh30k_types::agent_name::AgentName;
@@ -71,11 +71,42 @@ impl Seats {
     }
 
     /// Returns how often this council was right in its check, when it had this outcome.
-    pub(super) fn in_check(&self, outcome: Outcome) -> Option<CheckedOutcome> {
+    pub(super) fn in_check(&self, outcome: Outcome, calls: &[Source]) -> Option<CheckedOutcome> {
+        // The check says nothing about a council that has lost a call, or has reached other weights.
+        for call in calls {
+            let score = self.score_of(&call.model)?;
+            let is_as_checked = match call.state {
+                SourceState::Failed { .. } => false,
+                SourceState::Answered { .. } => call.bill.is_some_and(|it| it.file == score.file),
+                SourceState::Running | SourceState::Cancelled => true,
+            };
+            if !is_as_checked {
+                return None;
+            }
+        }
+
         let set = self.scores.first()?.set;
         let results = results(&Vec::from_iter(&self.scores));
         let record = track_record(&results, &self.panel, self.mode, outcome)?;
         Some(CheckedOutcome { set, record })
+    }
+
+    /// Says that `model` has answered in place of the one that the check has chosen.
+    pub(super) fn stand_in_warning(&self, model: &str) -> String {
+        let warning = format!("{model} has answered only because the chosen model has failed");
+        match self.score_of(model) {
+            Some(Score { set, marks, .. }) => format!(
+                "{warning}; it got {} of {} right in the check of {set}",
+                marks.right(),
+                marks.questions()
+            ),
+            None => warning,
+        }
+    }
+
+    fn score_of(&self, model: &str) -> Option<&Score> {
+        let seat = self.models.iter().position(|seated| seated == model)?;
+        self.scores.get(seat)
     }
 
     /// Makes the last model the strongest.

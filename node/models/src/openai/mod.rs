@@ -16,6 +16,7 @@ mod reply;
 mod request;
 
 use futures::future;
+use mesh30k_ledger::types::TimeMs;
 use mesh30k_tasks_core::models::{COUNCIL, Endpoint, virtual_model};
 use mesh30k_types::failure::{Failure, FailureCode};
 use serde_json::json;
@@ -59,6 +60,17 @@ impl Gateway {
     /// Returns the scores by which `auto` and `council` rank the models.
     pub const fn scores(&self) -> &Scores {
         &self.scores
+    }
+
+    /// Describes the problems that the checks of models have found.
+    pub fn alerts(&self, now: TimeMs) -> Vec<String> {
+        // If the ledger cannot be read, an alert too many is better than one too few.
+        let mut replaced = Vec::new();
+        if let Ok(listed) = self.models.catalog().current() {
+            replaced.extend(listed.previous.iter().map(|file| file.blob.hash));
+            replaced.retain(|file| !listed.has_file(*file));
+        }
+        self.scores.alerts(now, &replaced)
     }
 
     /// Sends a request, and applies the requester's checks. Returns at the first token of a stream.

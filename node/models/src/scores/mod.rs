@@ -92,11 +92,13 @@ impl Scores {
     }
 
     /// Describes each recent own score that is significantly worse than its baseline, and each
-    /// problem with a repeated or shared check.
-    pub fn alerts(&self, now: TimeMs) -> Vec<String> {
+    /// problem with a repeated or shared check. The scores of `replaced` files raise no alert.
+    pub(crate) fn alerts(&self, now: TimeMs, replaced: &[Hash]) -> Vec<String> {
         let view = self.view();
         let own = view.book.own.iter();
-        let recent = own.filter(|row| now.since_ms(row.checked) < ALERT_MS);
+        let recent = own
+            .filter(|row| now.since_ms(row.checked) < ALERT_MS)
+            .filter(|row| row.score.file.is_none_or(|file| !replaced.contains(&file)));
         let mut alerts: Vec<String> = recent.filter_map(ScoreRow::regression).collect();
 
         for (set, reason) in self.0.failed_checks.lock().iter() {

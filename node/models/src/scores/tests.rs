@@ -142,7 +142,7 @@ fn other_questions_replace_the_set_and_scores_survive_a_restart() {
     ];
     assert!(
         scores_with(&dir, "scores", all)
-            .alerts(TimeMs(0))
+            .alerts(TimeMs(0), &[])
             .is_empty()
     );
 

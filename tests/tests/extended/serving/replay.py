@@ -73,7 +73,8 @@ class Handler(BaseHTTPRequestHandler):
         head = {"id": "chatcmpl-1", "created": 0, "model": server.model, "usage": usage | {"total_tokens": sum(usage.values())}}
         if request.get("stream") and script.end_delay_s:
             self.send(200, f"data: {json.dumps({'choices': [{'index': 0, 'delta': message}]})}\n\n", "text/event-stream")
-            server.cancelled += bool(select.select([self.connection], [], [], script.end_delay_s)[0])
+            if select.select([self.connection], [], [], script.end_delay_s)[0]:
+                server.cancelled += 1
             return
         if request.get("stream"):
             chunk = head | {"object": "chat.completion.chunk", "choices": [choice | {"delta": message}]}

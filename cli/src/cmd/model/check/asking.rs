@@ -19,7 +19,7 @@ use super::target::Target;
 use crate::cmd::questions::batch::{Batch, Slot};
 use crate::cmd::questions::failure_code;
 
-/// A server's check stops after this many failed questions. One alone may be the question's fault.
+/// A server's check stops after this many failed questions. Fewer count as wrong answers.
 const FAILURES_MAX: usize = 3;
 
 /// Whether a check uses the replies of an interrupted one.
@@ -52,7 +52,7 @@ pub(super) enum Ending {
     Refused,
 }
 
-/// The context of the error of a server that gave no reply, although its host responded.
+/// The context of the error of a server that fails the questions, although its host responds.
 #[derive(Debug, thiserror::Error)]
 #[error("the server does not answer")]
 pub(super) struct Unanswered;
@@ -111,6 +111,10 @@ impl Replies {
         Ok((batch, replies))
     }
 
+    pub(super) fn count(&self) -> usize {
+        self.replies.iter().flatten().count()
+    }
+
     /// Records the result of one question. Fails if asking more would be useless.
     pub(super) fn accept(
         &mut self,
@@ -133,6 +137,7 @@ impl Replies {
                 Ok(())
             }
             Err(error) if self.is_server_fault(&error) => {
+                self.replies[index] = Some(Reply::of_refusal(&error));
                 self.failures.push(error.clone());
                 if self.failures.len() >= FAILURES_MAX {
                     return Err(error.into());
@@ -148,18 +153,18 @@ impl Replies {
     pub(super) fn finish(self, ended: Result<()>) -> Result<Vec<Reply>> {
         let total = self.replies.len();
         let replies: Vec<Reply> = self.replies.into_iter().flatten().collect();
-        let error = match (self.failures.into_iter().next(), ended) {
-            (Some(failure), _) if replies.is_empty() => {
-                return Err(anyhow::Error::new(failure).context(Unanswered));
-            }
-            (Some(failure), _) => anyhow::Error::new(failure),
-            (None, Err(error)) => error,
-            (None, Ok(())) => return unless_all_refused(replies),
+        let Err(error) = ended else {
+            return unless_all_refused(replies);
         };
-        Err(error.context(format!(
+
+        let progress = format!(
             "it has replied to {} of {total} questions, and the same command resumes there",
-            replies.len()
-        )))
+            replies.len() - self.failures.len()
+        );
+        if self.failures.len() >= FAILURES_MAX {
+            return Err(error.context(Unanswered).context(progress));
+        }
+        Err(error.context(progress))
     }
 
     /// Returns whether a server has failed, and is not only busy, loading or out of reach.
@@ -210,7 +215,7 @@ impl Reply {
 fn unless_all_refused(replies: Vec<Reply>) -> Result<Vec<Reply>> {
     match replies.first() {
         Some(first) if replies.iter().all(|it| it.ending == Ending::Refused) => {
-            Err(anyhow!("every question was refused: {}", first.text))
+            Err(anyhow!("every question was refused: {}", first.text).context(Unanswered))
         }
         _ => Ok(replies),
     }

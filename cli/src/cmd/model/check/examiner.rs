@@ -37,6 +37,8 @@ pub(super) struct Measurement {
     pub(super) refusal: Option<String>,
     /// Number of a council's answers for which the strongest model was called.
     pub(super) escalated: usize,
+    /// Number of replies from an earlier check that did not finish.
+    pub(super) resumed: usize,
     /// The journals of the replies and of a grading model's verdicts.
     journals: (Batch<Reply>, Option<Batch<bool>>),
 }
@@ -80,7 +82,7 @@ impl<'a> Examiner<'a> {
         start: Start,
         lines: &mut String,
     ) -> Result<Measurement> {
-        let (journal, replies) = self.ask(target, start)?;
+        let (journal, replies, resumed) = self.ask(target, start)?;
 
         // A virtual model has no single server.
         let bills = replies.iter().filter_map(|reply| reply.bill);
@@ -111,11 +113,13 @@ impl<'a> Examiner<'a> {
             marks,
             refusal: refusal.map(|reply| reply.text.clone()),
             escalated: replies.iter().filter(|reply| reply.is_escalated).count(),
+            resumed,
             journals: (journal, verdicts),
         })
     }
 
-    fn ask(&self, target: &Target, start: Start) -> Result<(Batch<Reply>, Vec<Reply>)> {
+    /// Returns the journal, the replies, and how many of them the journal had already.
+    fn ask(&self, target: &Target, start: Start) -> Result<(Batch<Reply>, Vec<Reply>, usize)> {
         let model = &target.model;
         let mut requests = Vec::new();
         for exercise in &self.set.exercises {
@@ -131,10 +135,11 @@ impl<'a> Examiner<'a> {
         let name = format!("{}.replies", target.file_stem()?);
         let path = start.journal(self.set.folder.unfinished().join(name))?;
         let (mut journal, mut replies) = Replies::open(path, requests, target)?;
+        let resumed = replies.count();
         let ended = journal.run(self.pool, &target.label, parallel, |slot, result| {
             replies.accept(slot, result)
         });
-        Ok((journal, replies.finish(ended)?))
+        Ok((journal, replies.finish(ended)?, resumed))
     }
 
     /// Returns one mark for each reply, and the journal of a grading model.

@@ -85,7 +85,11 @@ pub(super) fn grader_request(exercise: &Exercise, reply: &Reply) -> RequestBody 
 pub(super) fn read_verdict(answer: &ChatAnswer) -> Result<bool> {
     ensure!(!answer.is_cut_off, "its verdict was cut off");
     let verdict = Question::new("").final_answer(&answer.text);
-    match verdict.map(|it| it.text().to_lowercase()).as_deref() {
+    let verdict = verdict
+        .map(|it| it.text().to_lowercase())
+        .unwrap_or_default();
+    // A reason may follow, as in "Yes, it matches".
+    match verdict.split([',', '.', '\n']).next() {
         Some("yes") => Ok(true),
         Some("no") => Ok(false),
         _ => bail!(
@@ -189,6 +193,7 @@ mod tests {
         for (text, expected) in [
             ("Both are 5.\nAnswer: yes", Some(true)),
             ("No.", Some(false)),
+            ("Answer: Yes, it matches.", Some(true)),
             ("Yes and no.", None),
         ] {
             let body = json!({ "choices": [{ "index": 0, "message": { "content": text } }] });

@@ -109,11 +109,20 @@ struct Check<'a> {
     failures: Vec<anyhow::Error>,
 }
 
-/// Opens a saved set by its name. A file's questions are saved under the file's name first, and a
-/// set of that name keeps its token limit and its way of grading.
+/// Opens a saved set by its name. A file's questions are saved under the file's name first. They
+/// never replace those of a set, which the node may repeat and share.
 pub(super) fn open_set(session: &Session, set: &str) -> Result<QuestionSet> {
     let folder = Folder::find(session, Path::new(set), None)?;
     let (set, _lock) = QuestionSet::open(folder, Ok)?;
+    ensure!(
+        !set.has_changed()?,
+        UsageError(format!(
+            "the set {} has other questions; rename the file, or first replace the set with \
+             `mesh30k model check FILE`",
+            set.name()
+        ))
+    );
+    set.save()?;
     Ok(set)
 }
 
@@ -152,10 +161,7 @@ impl CheckArgs {
         }
         self.validate(&folder)?;
 
-        let is_new = folder.file.is_some();
-        let (set, _lock) = QuestionSet::open(folder, |saved| {
-            self.settings(if is_new { Settings::default() } else { saved })
-        })?;
+        let (set, _lock) = QuestionSet::open(folder, |saved| self.settings(saved))?;
         let pool = target::connect(session, &self.request)?;
         let (models, failures) = target::select(session, &pool, &self.model)?;
         let mut check = Check {
@@ -175,12 +181,13 @@ impl CheckArgs {
             all.extend(check.run_model(servers, start)?);
         }
 
+        let has_score = all.iter().any(|checked| checked.result.is_ok());
         let mut out = report::scores(&pool, &set, &all)?;
         if let Some(path) = &self.replies {
             let lines: String = all.iter().map(|it| it.lines.as_str()).collect();
             files::replace(path, &lines)?;
         }
-        if let Some(every) = self.every {
+        if let Some(every) = self.every.filter(|_| has_score) {
             set.folder.save_schedule(&self.schedule(every))?;
             out.note(format_args!(
                 "The node repeats this check every {every}. To end that, run \
@@ -228,21 +235,22 @@ impl CheckArgs {
         Ok(())
     }
 
-    /// Returns `settings` with the options that were given.
+    /// Returns `settings` with the options that were given. An empty one removes its setting.
     fn settings(&self, mut settings: Settings) -> Result<Settings> {
         if let Some(max_tokens) = self.request.max_tokens {
             settings.max_tokens = max_tokens;
         }
         if let Some(pattern) = &self.pattern {
-            settings.pattern = Some(pattern.clone());
+            settings.pattern = Some(pattern.clone()).filter(|pattern| !pattern.is_empty());
         }
         if let Some(model) = &self.grader_model {
-            settings.grader = Some(Grader::Model(model.clone()));
+            settings.grader = (!model.is_empty()).then(|| Grader::Model(model.clone()));
         }
         if let Some(command) = &self.grader_command {
-            settings.grader = Some(Grader::Command {
+            let directory = std::env::current_dir().context("cannot find this directory")?;
+            settings.grader = (!command.is_empty()).then(|| Grader::Command {
                 command: command.clone(),
-                directory: std::env::current_dir().context("cannot find this directory")?,
+                directory,
             });
         }
         Ok(settings)
@@ -277,8 +285,8 @@ impl Check<'_> {
             .any(|row| row.score.set == set && row.score.questions != digest)
         {
             note(format_args!(
-                "The questions, the token limit or the grading of {set} have changed, so its old \
-                 scores are replaced."
+                "The questions, the token limit or the grading of {set} have changed, so a new \
+                 score replaces all its old ones."
             ));
         }
         Ok(())
@@ -341,6 +349,9 @@ impl Check<'_> {
         lines: &mut String,
     ) -> Result<(ScoreRow, Measurement)> {
         let measurement = self.examiner.measure(target, start, lines)?;
+        // Only a set that has given a score replaces the saved one.
+        self.examiner.set.save()?;
+
         let request = ScoreRequest {
             score: measurement.score.clone(),
             is_baseline: self.is_baseline,
@@ -363,6 +374,8 @@ impl Check<'_> {
         };
         for Checked { target, result, .. } in &*round {
             match result {
+                // Old replies must not decide on a server that may have changed since.
+                Ok((_, measurement)) if measurement.resumed > 0 => {}
                 Ok(_) => request.scored.extend(target.host),
                 Err(error) if error.is::<Unanswered>() => request.unanswered.extend(target.host),
                 Err(_) => {}

@@ -98,7 +98,7 @@ pub(super) fn remarks(target: &Target, measurement: &Measurement) -> Vec<String>
     if searched + lenient + unread > 0 {
         remarks.push(format!(
             "{label}: of {total} marks, {searched} rest on a search for the known answer, and \
-             {lenient} ignore a unit or a capital letter. {unread} replies could not be read, and \
+             {lenient} ignore a unit, a remark or a capital letter. {unread} replies could not be read, and \
              count as wrong."
         ));
     }
@@ -111,13 +111,20 @@ pub(super) fn remarks(target: &Target, measurement: &Measurement) -> Vec<String>
     }
     if let Some(refusal) = &measurement.refusal {
         remarks.push(format!(
-            "{label} refused {refused} questions, which count as wrong: {refusal}"
+            "{label} refused or failed {refused} questions, which count as wrong: {refusal}"
         ));
     }
     if cut_off > 0 {
         remarks.push(format!(
             "{label}: {cut_off} answers were cut off by --max-tokens or the context size, and \
              count as wrong."
+        ));
+    }
+    if measurement.resumed > 0 {
+        remarks.push(format!(
+            "{label}: {} replies are from an earlier check that did not finish. If the server has \
+             changed since, run the check again.",
+            measurement.resumed
         ));
     }
     if measurement.escalated > 0 {

@@ -75,6 +75,8 @@ pub(in crate::cmd::model) struct QuestionSet {
     pub(super) exercises: Vec<Exercise>,
     /// Changes with everything that makes scores incomparable.
     pub(super) digest: Hash,
+    /// The file with the questions.
+    bytes: Vec<u8>,
 }
 
 /// A question with its known answers.
@@ -182,7 +184,7 @@ impl Folder {
 }
 
 impl QuestionSet {
-    /// Reads a set, and saves it if it is valid. `change` makes its settings from the saved ones.
+    /// Reads a set, and saves nothing yet. `change` makes its settings from the saved ones.
     /// Also returns the folder's lock.
     pub(super) fn open(
         folder: Folder,
@@ -200,17 +202,27 @@ impl QuestionSet {
         let bytes = file::read_bytes(source)?;
         let exercises = exercises_of(&bytes, source, &settings)?;
 
-        private_file::save(&settings_path, &settings)?;
-        if folder.file.is_some() {
-            private_file::replace(&copy, &bytes)?;
-        }
         let set = Self {
             digest: digest(&exercises, &settings),
             folder,
             settings,
             exercises,
+            bytes,
         };
         Ok((set, lock))
+    }
+
+    /// Replaces the saved set. The caller must hold the folder's lock.
+    pub(super) fn save(&self) -> Result<()> {
+        private_file::save(&self.folder.path.join(SETTINGS_FILE), &self.settings)?;
+        private_file::replace(&self.folder.path.join(QUESTIONS_FILE), &self.bytes)?;
+        Ok(())
+    }
+
+    /// Returns whether a set of this name is saved with other questions.
+    pub(super) fn has_changed(&self) -> Result<bool> {
+        let saved = if_present(fs::read(self.folder.path.join(QUESTIONS_FILE)))?;
+        Ok(saved.is_some_and(|saved| saved != self.bytes))
     }
 
     pub(in crate::cmd::model) const fn name(&self) -> AgentName {

@@ -17,7 +17,17 @@ pub struct FinalAnswer {
     text: String,
     /// The form that is compared.
     canonical: String,
-    is_whole_reply: bool,
+    extent: Extent,
+}
+
+/// How much of its reply a final answer is.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Extent {
+    /// Only the answer.
+    Exact,
+    /// The answer, and any remarks after it.
+    OpenEnded,
+    WholeReply,
 }
 
 /// A short hash of a [`FinalAnswer`]. It lets a score say which models agreed on a question,
@@ -33,7 +43,7 @@ impl FinalAnswer {
         Self {
             text: json.to_string(),
             canonical: json.to_string(),
-            is_whole_reply: false,
+            extent: Extent::Exact,
         }
     }
 
@@ -49,7 +59,25 @@ impl FinalAnswer {
         Self {
             text: text.to_owned(),
             canonical: spelling::canonical(text),
-            is_whole_reply: false,
+            extent: Extent::Exact,
+        }
+    }
+
+    /// Joins the different answers of one reply.
+    pub(super) fn joined(answers: impl Iterator<Item = Self>) -> Option<Self> {
+        let mut answers: Vec<Self> = answers.collect();
+        answers.dedup();
+        if answers.len() < 2 {
+            return answers.pop();
+        }
+        let parts: Vec<&str> = answers.iter().map(Self::text).collect();
+        Some(Self::short(&parts.join(", ")))
+    }
+
+    pub(super) fn open_ended(self) -> Self {
+        Self {
+            extent: Extent::OpenEnded,
+            ..self
         }
     }
 
@@ -57,14 +85,18 @@ impl FinalAnswer {
     pub(super) fn of_line(reply: &str) -> Option<Self> {
         let line = spelling::unwrapped(without_full_stop(reply.trim()));
         (line.lines().count() == 1).then(|| Self {
-            is_whole_reply: true,
+            extent: Extent::WholeReply,
             ..Self::short(line)
         })
     }
 
     /// Returns whether the reply had no short answer, so that its whole text is compared.
     pub const fn is_whole_reply(&self) -> bool {
-        self.is_whole_reply
+        matches!(self.extent, Extent::WholeReply)
+    }
+
+    pub(super) fn is_open_ended(&self) -> bool {
+        self.extent == Extent::OpenEnded
     }
 
     /// Returns the answer as the model wrote it, without markup. It can have several lines.

@@ -13,7 +13,7 @@ use crate::pattern::pattern;
 
 /// A number with a currency sign before it, or a unit after it.
 static QUANTITY: LazyLock<Regex> =
-    LazyLock::new(|| pattern(r"^\\?\p{Sc}?([-−0-9,.]+)(?:\\?%|°[CF]?|(?: [\p{L}/]+){1,2})?$"));
+    LazyLock::new(|| pattern(r"^\\?\p{Sc}?([-−0-9,.]+)(?:\\?%|°[CF]?| [\p{L}/]+)?$"));
 /// A number, a word, or one character of a script that has no spaces between its words.
 static WORD: LazyLock<Regex> = LazyLock::new(|| {
     pattern(
@@ -36,7 +36,8 @@ pub struct Grade {
 pub enum Basis {
     /// The reply's final answer was compared with the known ones.
     FinalAnswer,
-    /// The final answer is a known one, apart from a unit or the case of its first letter.
+    /// The final answer is a known one, apart from a unit, a remark after it or the case of its
+    /// first letter.
     Lenient,
     /// The reply marks no answer, so it was searched for the words of a known one. This also finds
     /// "Paris" in "It is not Paris".
@@ -50,14 +51,17 @@ impl Question {
     pub fn grade(&self, reply: &str, known: &[String]) -> Grade {
         let known: Vec<FinalAnswer> = known
             .iter()
-            .flat_map(|text| [Some(self.delimited(text)), FinalAnswer::of_json_text(text)])
+            .flat_map(|text| {
+                let as_json = FinalAnswer::of_json_text(text);
+                [Some(self.delimited(text)), as_json]
+            })
             .flatten()
             .collect();
 
         let (is_right, basis) = match self.final_answer(reply) {
             Some(answer) if known.contains(&answer) => (true, Basis::FinalAnswer),
             Some(answer) if !answer.is_whole_reply() => {
-                if known.iter().any(|known| is_nearly(&answer, known)) {
+                if known.iter().any(|known| self.is_nearly(&answer, known)) {
                     (true, Basis::Lenient)
                 } else {
                     (false, Basis::FinalAnswer)
@@ -75,10 +79,25 @@ impl Question {
         };
         Grade { is_right, basis }
     }
+
+    fn is_nearly(&self, answer: &FinalAnswer, known: &FinalAnswer) -> bool {
+        if !answer.is_open_ended() {
+            return has_only_minor_difference(answer, known);
+        }
+
+        // The known answer may end with a full stop too, as an abbreviation does.
+        let known = self.prose(known.text());
+        let text = answer.text();
+        let starts = ["\n", ". ", "。", ") "].map(|end| text.split(end).next().unwrap_or(text));
+        starts.into_iter().any(|start| {
+            let start = self.prose(start.trim_end());
+            start == known || has_only_minor_difference(&start, &known)
+        })
+    }
 }
 
 /// Returns whether `answer` is `known` with a unit, or with the other case at a word's start.
-fn is_nearly(answer: &FinalAnswer, known: &FinalAnswer) -> bool {
+fn has_only_minor_difference(answer: &FinalAnswer, known: &FinalAnswer) -> bool {
     if let Some(known) = spelling::number(known.text()) {
         let quantity = QUANTITY.captures(answer.text());
         return quantity.and_then(|parts| spelling::number(&parts[1])) == Some(known);

@@ -10,7 +10,7 @@ use crate::pattern::pattern;
 /// The text to append to a question, so that the model marks its answer.
 pub const MARK_INSTRUCTION: &str = "If one short answer settles this request, such as a number, a \
     name, a choice or a command, end your reply with a line that has only \"Answer:\" and that \
-    answer. If the request asks for another format, follow the request.";
+    answer. Otherwise, or if the request asks for another format, write no such line.";
 
 static JSON_FIELD: LazyLock<Regex> = LazyLock::new(|| pattern(r#""answer"\s*:\s*"#));
 static TAG: LazyLock<Regex> = LazyLock::new(|| pattern(r"(?s)<answer>(.*?)</answer>"));
@@ -21,12 +21,12 @@ static LABEL: LazyLock<Regex> = LazyLock::new(|| {
 });
 static PHRASE: LazyLock<Regex> = LazyLock::new(|| pattern(r"(?i)\banswer is\b:?"));
 
-/// The answers that a reply marks.
+/// The answers that a reply marks. Several may be the parts of one answer.
 pub(super) enum Marked {
     /// The marker also shows where each answer ends.
     Delimited(Vec<String>),
-    /// The rest of a paragraph.
-    Prose(String),
+    /// Nothing shows where an answer ends, so each has all the text up to the next marker.
+    Prose(Vec<String>),
 }
 
 /// Returns whether a request names one of the markers, and so has a format of its own.
@@ -38,6 +38,14 @@ pub fn names_a_marker(request: &str) -> bool {
 
 /// Returns what the reply marks with the most explicit kind of marker that it has.
 pub(super) fn find(reply: &str) -> Option<Marked> {
+    let labelled: Vec<&str> = texts_after(&LABEL, reply).collect();
+    // A reply may box the result of a step, and label its answer afterwards.
+    let ends_with_label = labelled.last().is_some_and(|last| !names_a_marker(last));
+    if ends_with_label {
+        let answers = labelled.into_iter().map(without_inner_phrase);
+        return Some(Marked::Prose(answers.map(str::to_owned).collect()));
+    }
+
     let delimited = [json_fields, tags, boxes]
         .iter()
         .map(|find_all| find_all(reply))
@@ -46,28 +54,23 @@ pub(super) fn find(reply: &str) -> Option<Marked> {
         return Some(Marked::Delimited(answers));
     }
 
-    let rest = after_last(&LABEL, reply).or_else(|| after_last(&PHRASE, reply))?;
-    // In "Final answer: The answer is 5", the inner marker counts.
-    let rest = match PHRASE.find(rest) {
-        Some(inner) if rest[..inner.start()].eq_ignore_ascii_case("the ") => {
-            rest[inner.end()..].trim()
-        }
-        _ => rest,
-    };
-
-    let paragraph = rest.split("\n\n").next().unwrap_or(rest);
-    // A colon or a code block continues the answer beyond an empty line.
-    let continues = paragraph.trim_end().ends_with(':') || rest.contains("```");
-    let answer = if continues { rest } else { paragraph };
-    Some(Marked::Prose(answer.to_owned()))
+    let answer = texts_after(&PHRASE, reply).last()?;
+    Some(Marked::Prose(vec![answer.to_owned()]))
 }
 
-/// Returns the text after the last marker that has any.
-fn after_last<'a>(marker: &Regex, reply: &'a str) -> Option<&'a str> {
-    let reply = reply.trim_end();
-    let ends = marker.find_iter(reply).map(|found| found.end());
-    let end = ends.filter(|end| *end < reply.len()).last()?;
-    Some(reply[end..].trim_start())
+fn texts_after<'a>(marker: &'a Regex, reply: &'a str) -> impl Iterator<Item = &'a str> {
+    let texts = marker.split(reply).skip(1).map(str::trim);
+    texts.filter(|text| text.contains(|it: char| it != '*' && !it.is_whitespace()))
+}
+
+/// In "Final answer: The answer is 5", the inner marker counts.
+fn without_inner_phrase(text: &str) -> &str {
+    match PHRASE.find(text) {
+        Some(inner) if text[..inner.start()].eq_ignore_ascii_case("the ") => {
+            text[inner.end()..].trim()
+        }
+        _ => text,
+    }
 }
 
 /// Returns the values of the fields `answer`. The JSON around them is often invalid.
@@ -75,18 +78,20 @@ fn json_fields(reply: &str) -> Vec<String> {
     JSON_FIELD
         .split(reply)
         .skip(1)
-        .map(json_value_at_start)
+        .filter_map(json_value_at_start)
         .collect()
 }
 
-fn json_value_at_start(text: &str) -> String {
+fn json_value_at_start(text: &str) -> Option<String> {
     let mut values = serde_json::Deserializer::from_str(text).into_iter();
-    match values.next() {
+    match values.next()? {
         // Models do not escape LaTeX, so `\frac` and `\boxed` arrive as control characters.
-        Some(Ok(Value::String(value))) => value.replace('\u{c}', r"\f").replace('\u{8}', r"\b"),
+        Ok(Value::String(value)) => Some(value.replace('\u{c}', r"\f").replace('\u{8}', r"\b")),
         // The original text keeps all digits of a long number.
-        Some(Ok(_)) => text[..values.byte_offset()].to_owned(),
-        Some(Err(_)) | None => text.lines().next().unwrap_or_default().to_owned(),
+        Ok(_) => Some(text[..values.byte_offset()].to_owned()),
+        // A variable's name shows that this is code, and not an answer.
+        Err(_) if text.starts_with(char::is_lowercase) => None,
+        Err(_) => text.lines().next().map(str::to_owned),
     }
 }
 

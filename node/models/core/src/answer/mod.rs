@@ -10,7 +10,7 @@
 //!
 //! 1. What it marks, as a whole (`marker`). Models are asked to, with [`MARK_INSTRUCTION`].
 //! 2. The whole reply, if it is JSON.
-//! 3. A number or an option's letter that is the last line, alone or after a short label.
+//! 3. A number or an option's letter that is the last line.
 //! 4. The whole reply, if it is one line.
 //!
 //! Two answers are equal if they differ only in their `spelling`.

@@ -15,9 +15,11 @@ static OPTION: LazyLock<Regex> = LazyLock::new(|| pattern(r"(?:^|[\s(（])([A-Z]
 static LETTER: LazyLock<Regex> = LazyLock::new(|| pattern(r"(?-u:\b)[A-Z](?-u:\b)"));
 /// An option's label at the start of an answer.
 static CHOSEN: LazyLock<Regex> = LazyLock::new(|| pattern(r"^\**\(?([A-Z])(?:[.．):]|\**$)"));
-/// What may precede an unmarked answer on its line: a short label, a heading or a calculation.
-static LEAD: LazyLock<Regex> =
-    LazyLock::new(|| pattern(r"^(?:[^:：】\],.，。]{1,24}[:：】\]]+|#+|[^\p{L}]+=)"));
+/// What may precede an unmarked option on its line: a short label in any language.
+static OPTION_LEAD: LazyLock<Regex> =
+    LazyLock::new(|| pattern(r"^[^:：】\],.，。]{1,24}[:：】\]]+"));
+/// What may precede an unmarked number: a calculation, or the `A:` and `####` of question sets.
+static NUMBER_LEAD: LazyLock<Regex> = LazyLock::new(|| pattern(r"^(?:A: |#+ |[^\p{L}]+=)"));
 /// A tag or a full stop at the end of a line.
 static LINE_END: LazyLock<Regex> = LazyLock::new(|| pattern(r"(?:[.。]|</?\w+>)$"));
 
@@ -69,8 +71,13 @@ impl Question {
         }
 
         match marker::find(reply) {
-            Some(Marked::Delimited(answers)) => self.all_of(&answers),
-            Some(Marked::Prose(answer)) => self.prose(&answer),
+            Some(Marked::Delimited(texts)) => {
+                FinalAnswer::joined(texts.iter().map(|text| self.delimited(text)))
+            }
+            Some(Marked::Prose(texts)) => {
+                FinalAnswer::joined(texts.iter().map(|text| self.prose(text)))
+                    .map(FinalAnswer::open_ended)
+            }
             None => FinalAnswer::of_json_text(reply)
                 .or_else(|| self.last_line(reply))
                 .or_else(|| FinalAnswer::of_line(reply)),
@@ -91,39 +98,15 @@ impl Question {
         FinalAnswer::short(self.option(text).unwrap_or(text))
     }
 
-    /// Joins the different answers of one reply, which may be the parts of one answer.
-    fn all_of(&self, texts: &[String]) -> Option<FinalAnswer> {
-        let mut answers: Vec<FinalAnswer> = texts.iter().map(|text| self.delimited(text)).collect();
-        answers.dedup();
-        if answers.len() < 2 {
-            return answers.pop();
-        }
-        let parts: Vec<&str> = answers.iter().map(FinalAnswer::text).collect();
-        Some(FinalAnswer::short(&parts.join(", ")))
-    }
-
-    fn prose(&self, text: &str) -> Option<FinalAnswer> {
-        // Only after a number or a letter is it certain that a full stop ends the answer, and not
-        // an abbreviation or the number of an item in a list.
-        let first_line = text.lines().next()?;
-        if let Some((sentence, _)) = first_line.split_once(". ")
-            && first_line.len() == text.len()
-            && let Some(answer) = self.number_or_option(sentence)
-        {
-            return Some(answer);
-        }
-        if let Some(sentence) = first_line.trim_end().strip_suffix('.')
-            && let Some(answer) = self.number_or_option(sentence)
-        {
-            return Some(answer);
-        }
-
+    /// Reads the text after a label or a phrase.
+    pub(super) fn prose(&self, text: &str) -> FinalAnswer {
         // The marker and the answer may share one emphasis, as in `**Answer: 5**`.
+        let text = without_full_stop(text);
         let text = match text.strip_suffix("**") {
-            Some(inner) if !inner.contains("**") => inner,
+            Some(inner) if !inner.contains("**") => without_full_stop(inner),
             _ => text,
         };
-        Some(self.delimited(without_full_stop(text.trim())))
+        self.delimited(text)
     }
 
     /// The rule for unmarked numbers and choices. If other lines look the same, they are a list.
@@ -136,16 +119,16 @@ impl Question {
     }
 
     fn line(&self, line: &str) -> Option<FinalAnswer> {
-        let line = LEAD.replace(line.trim(), "");
-        self.number_or_option(&LINE_END.replace(&line, ""))
-    }
-
-    fn number_or_option(&self, text: &str) -> Option<FinalAnswer> {
-        let text = spelling::unwrapped(text.trim());
-        match self.option(text) {
-            Some(letter) => Some(FinalAnswer::short(letter)),
-            None => spelling::number(text).map(|_| FinalAnswer::short(text)),
-        }
+        let line = LINE_END.replace(line.trim(), "");
+        let after = |lead: &Regex| {
+            let start = lead.find(&line).map_or(0, |lead| lead.end());
+            spelling::unwrapped(line[start..].trim())
+        };
+        let number = after(&NUMBER_LEAD);
+        let number = spelling::number(number).map(|_| number);
+        self.option(after(&OPTION_LEAD))
+            .or(number)
+            .map(FinalAnswer::short)
     }
 
     /// Returns the letter of `B`, `(B)` or `B) Jupiter`, unless the text has another option's.
@@ -161,7 +144,7 @@ impl Question {
 
 /// Removes the full stop of a sentence. That of `cd ..` or `git add .` stays.
 pub(super) fn without_full_stop(text: &str) -> &str {
-    match text.strip_suffix('.') {
+    match text.strip_suffix(['.', '。']) {
         Some(sentence) if !sentence.ends_with([' ', '.', '/']) => sentence,
         _ => text,
     }

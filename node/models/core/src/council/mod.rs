@@ -1,7 +1,7 @@
 //! A council: several models that give one answer. It works in one of three [`Mode`]s.
 //!
 //! ```text
-//! Single    the best model that answers ---------------------------------------------> Single
+//! Single    the best model answers --------------------------------------------------> Single
 //! Cascade   the voters answer in parallel --> a quorum agrees ------------------------> Agreed
 //!                                         --> otherwise the strongest answers --------> Escalated
 //! Thorough  the best answers --> the others follow, one by one, until two agree ------> Agreed
@@ -258,8 +258,11 @@ impl Council {
     }
 
     fn next_of_single(&self) -> Action {
-        if let Some(winner) = self.calls.iter().position(Call::has_text) {
-            return finish(Outcome::Single, winner);
+        match self.calls.iter().position(Call::has_text) {
+            Some(0) => return finish(Outcome::Single, 0),
+            // Nothing says that a stand-in is good enough to answer alone.
+            Some(stand_in) => return finish(Outcome::Unconfirmed, stand_in),
+            None => {}
         }
         if self.calls.iter().any(Call::is_running) {
             return WAIT;

@@ -179,7 +179,7 @@ fn one_model_gets_one_call_and_another_stands_in_if_it_fails() {
     assert_eq!(alone.calls, [(STRONGEST, Duty::Single)]);
 
     let failed = run(2, Some(STRONGEST), Mode::Single, &[(1, '!'), (1, '5')]);
-    assert_ends(&failed, Outcome::Single, Some(1), 2);
+    assert_ends(&failed, Outcome::Unconfirmed, Some(1), 2);
     assert_eq!(failed.calls[1], (1, Duty::Single));
 }
 
@@ -257,7 +257,7 @@ proptest! {
             Outcome::Tied => prop_assert!("123".chars().filter(|reply| count(*reply) == most_votes).count() >= 2),
             Outcome::Escalated => prop_assert_eq!(calls[verdict.winner.unwrap()].0, STRONGEST),
             Outcome::Merged => prop_assert_eq!(calls[verdict.winner.unwrap()].1, Duty::Merge),
-            Outcome::Single => prop_assert_eq!(count('!') + 1, replies.len()),
+            Outcome::Single => prop_assert_eq!(replies.len(), 1),
             Outcome::Unconfirmed | Outcome::Failed => {}
         }
     }
