@@ -65,7 +65,7 @@ A loaded model finishes its running requests, and then loads again.";
 
 const CHECK_HELP: &str = "Examples:
   mesh30k model check lab.jsonl --replies replies.jsonl
-  mesh30k model check lab.jsonl --grader-command 'python3 grade.py'
+  mesh30k model check lab.jsonl --grader-command ./grade.py
   mesh30k model check lab --model qwen3-8b --model council
   mesh30k model check lab --share --every 1d
 
