@@ -38,6 +38,14 @@ struct Candidates<'a> {
     needs: RequestNeeds,
 }
 
+/// A server that does not suit a request.
+#[derive(Debug, thiserror::Error)]
+#[error("{} was left out, because it {objection}", row.model.id)]
+struct LeftOut<'a> {
+    row: &'a ModelRow,
+    objection: &'static str,
+}
+
 impl Seats {
     /// Seats the models for a request that asks for `mode`. A check may replace a cascade with one
     /// model.
@@ -140,8 +148,8 @@ impl<'a> Candidates<'a> {
                     rows.push(row);
                     Some(self.selection.address(row))
                 }
-                Some(Err(warning)) => {
-                    warnings.push(warning);
+                Some(Err(left_out)) => {
+                    warnings.push(left_out.to_string());
                     None
                 }
                 None => {
@@ -180,7 +188,9 @@ impl<'a> Candidates<'a> {
             names.push(row.name);
             match self.server(row.name) {
                 Some(Ok(row)) => suitable.push(row),
-                Some(Err(warning)) if suitable.len() < CASCADE_SEATS => warnings.push(warning),
+                Some(Err(left_out)) if suitable.len() < CASCADE_SEATS => {
+                    warnings.push(left_out.to_string())
+                }
                 Some(Err(_)) | None => {}
             }
         }
@@ -269,17 +279,14 @@ impl<'a> Candidates<'a> {
         seats
     }
 
-    /// Returns a server of this name that suits the request, or else a warning. Returns `None` if
-    /// there is no such server at all.
-    fn server(&self, name: AgentName) -> Option<Result<&'a ModelRow, String>> {
+    /// Returns a server of this name that suits the request, or else why the best one is left out.
+    /// Returns `None` if there is no such server at all.
+    fn server(&self, name: AgentName) -> Option<Result<&'a ModelRow, LeftOut<'a>>> {
         let servers = self.ranked.iter().copied().filter(|row| row.name == name);
         let row = servers.min_by_key(|row| self.objection(row))?;
         Some(match self.objection(row) {
             None => Ok(row),
-            Some(objection) => Err(format!(
-                "{} was left out, because it {objection}",
-                row.model.id
-            )),
+            Some(objection) => Err(LeftOut { row, objection }),
         })
     }
 

@@ -233,7 +233,8 @@ mod tests {
 
     #[test]
     fn cheap_model_is_not_chosen_for_a_lucky_score() {
-        let (cheap, dear) = (Model::erring(9, 1, 1), Model::erring(10, 0, 1));
+        let cheap = Model::erring(9, 1, 1);
+        let dear = Model::erring(10, 0, 1);
         let choice = choose(&[cheap.costing(1.0), dear.costing(100.0)]).unwrap();
         assert_eq!(choice.strongest, 1);
         assert_eq!(choose(&[Model::new([Some(0); 29]).costing(1.0)]), None);
