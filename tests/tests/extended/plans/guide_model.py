@@ -8,6 +8,7 @@ import json
 import re
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 
+SPLITS = {"weather": ["cold", "wind"], "cold": ["frost", "ice"], "frost": ["dew", "fog"]}
 DRAFTS = itertools.count()
 MEDIAN = "def median(numbers):\n    ordered = sorted(numbers)\n    half = len(ordered) // 2\n    return "
 RIGHT = f"Here it is:\n```python\n{MEDIAN}(ordered[half] + ordered[~half]) / 2\n\nprint(median(input()))\n```\nDone."
@@ -26,6 +27,8 @@ def answer(prompt, schema):
         return program(prompt)
     fields = schema.get("properties", {})
     last = prompt.splitlines()[-1]
+    if last.startswith("Part to split: "):
+        return {"parts": SPLITS.get(last.split()[-1], [])}
     if "parts" in fields:
         return {"parts": ["battery", "weather", "chemistry"]}
     if "route" in fields:
