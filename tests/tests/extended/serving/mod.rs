@@ -47,6 +47,17 @@ fn official_clients_ask_a_council() {
 }
 
 #[test]
+fn examples_work_as_documented() {
+    run_with_clients("examples.py");
+}
+
+#[test]
+#[ignore = "installs aider in a job: make soak"]
+fn aider_builds_a_website_for_review() {
+    run(Path::new("python3"), "website.py");
+}
+
+#[test]
 fn pool_acts_on_its_checks() {
     run(Path::new("python3"), "checks.py");
 }
