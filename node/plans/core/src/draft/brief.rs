@@ -64,6 +64,10 @@ impl Brief {
         self.files.iter().filter(|file| !file.is_program())
     }
 
+    pub(super) fn has_file(&self, path: &str) -> bool {
+        self.files.iter().any(|file| file.path == path)
+    }
+
     /// Returns the first program whose file name starts with `name`, such as `python` for
     /// `bin/python-3.12.wasm`.
     pub(super) fn interpreter(&self, name: &str) -> Option<&GivenFile> {
@@ -72,35 +76,13 @@ impl Brief {
             .find(|file| file.is_program() && file.table().starts_with(name))
     }
 
-    /// Returns the words of the request, with the punctuation inside them, such as `out/sums.csv`.
-    pub(super) fn mentions(&self) -> BTreeSet<&str> {
+    /// Returns the words of the request, with the punctuation inside them, such as `spell-check`.
+    fn mentions(&self) -> BTreeSet<&str> {
         let words = self
             .request
             .split(|it: char| !it.is_alphanumeric() && !"._-/".contains(it));
         words
             .map(|word| word.trim_start_matches("./").trim_end_matches('.'))
-            .collect()
-    }
-
-    /// Returns the paths that the draft may write: those in the request, except for the given
-    /// files.
-    pub(super) fn outputs(&self) -> Vec<String> {
-        let is_extension =
-            |it: &str| it.len() > 1 && it.starts_with(char::is_alphabetic) && !it.contains('/');
-        let is_path = |word: &&str| {
-            !word.starts_with(['/', '.'])
-                && word.rsplit_once('.').is_some_and(|it| is_extension(it.1))
-        };
-        let is_new = |path: &&str| {
-            self.files
-                .iter()
-                .all(|file| !format!("/{}", file.path).ends_with(&format!("/{path}")))
-        };
-        self.mentions()
-            .into_iter()
-            .filter(is_path)
-            .filter(is_new)
-            .map(str::to_owned)
             .collect()
     }
 

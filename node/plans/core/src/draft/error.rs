@@ -31,8 +31,10 @@ pub(super) enum StepError {
     UnknownField { form: String, field: String },
     #[error("{form} needs the field {field}")]
     MissingField { form: String, field: String },
-    #[error("native.run can create only one file, but `args` names {0} and {1}")]
-    SeveralOutputs(String, String),
+    #[error("output is {0:.80}, but must be one of args")]
+    UnusedOutput(String),
+    #[error("output is {0:.80}, which exists; choose a new name, and save the result afterwards")]
+    GivenOutput(String),
     #[error("{field} is {found:.80}, but must be {expected}")]
     WrongType {
         field: String,

@@ -56,12 +56,13 @@ impl Form {
                 Self::colstats(brief),
             ),
             (&["native.run"], {
-                let summary =
-                    "runs an installed program without the network; args can name the files";
+                let summary = "runs an installed program without the network; args can name the \
+                    files, and output is the one that it creates";
                 let fields = [
                     ("args", list(&Type::Text)),
                     ("command", Type::Text),
                     ("from?", from.clone()),
+                    ("output?", Type::Text),
                 ];
                 vec![Self::new("native.run", summary, fields)]
             }),
@@ -88,10 +89,7 @@ impl Form {
                 vec![Self::new(
                     "save",
                     "writes a file",
-                    [
-                        ("from", from.clone()),
-                        ("path", Type::Choice(brief.outputs())),
-                    ],
+                    [("from", from.clone()), ("path", Type::Text)],
                 )],
             ),
         ];

@@ -5,8 +5,8 @@
 //! forms, such as
 //! `{"step1":{"colstats":{"from":"a.csv","group_by":"shop","of":"units","statistic":"sum"}}}`, and
 //! this module expands them into steps. A JSON Schema lists the actions, files, columns and models
-//! that exist, and the agents and output files that the request names. Only the command of a native
-//! job is free, because no node knows what its hosts have installed.
+//! that exist, and the agents that the request names. The command of a native job is free, because
+//! no node knows what its hosts have installed. So is a path to write, which the approval shows.
 //!
 //! ```text
 //! Brief --request()--> model --on_reply()--> Next::Check --checker and simulation--> a plan for the user
@@ -158,7 +158,7 @@ impl Drafter {
     }
 
     /// Adds the user's answer to the request. The question is left out, because only the user may
-    /// name an output file or an agent.
+    /// name an agent.
     pub fn on_answer(&mut self, answer: &str) {
         self.brief.request += &format!("\n{answer}");
         self.error = None;

@@ -23,7 +23,7 @@ const SCHEMA_BYTES_MAX: usize = 400;
 const SALES: &str = "Files:\nsales.csv, table sales, columns shop, item, units, price\n";
 const REPORT: &str = "Files:\nreport.txt\n";
 /// The actions that an example needs, its files, its request and its reply.
-pub(super) const EXAMPLES: [(&[&str], &str, &str, &str); 14] = [
+pub(super) const EXAMPLES: [(&[&str], &str, &str, &str); 15] = [
     (
         &["upper", "save"],
         REPORT,
@@ -103,6 +103,12 @@ pub(super) const EXAMPLES: [(&[&str], &str, &str, &str); 14] = [
         r#"{"step1":{"native.run":{"args":["-w","report.txt"],"command":"wc"}}}"#,
     ),
     (
+        &["native.run"],
+        REPORT,
+        "sort it into s.txt",
+        r#"{"step1":{"native.run":{"args":["-o","s.txt","report.txt"],"command":"sort","output":"s.txt"}}}"#,
+    ),
+    (
         &["python"],
         REPORT,
         "length of the longest line",
@@ -124,7 +130,7 @@ pub(super) fn messages(brief: &Brief) -> Vec<Json> {
     };
     let files = vec![GivenFile::new("sales.csv", b"shop")];
     let usual = Brief {
-        request: "lint out.txt".into(),
+        request: "lint".into(),
         files,
         catalog,
         described: BTreeMap::new(),

@@ -107,7 +107,7 @@ impl<'a> Writer<'a> {
                 &json!(["-c", text("script")]),
                 &stdin,
             ),
-            "native.run" => self.native(name, text("command"), &fields["args"], &stdin)?,
+            "native.run" => self.native(name, fields, &stdin)?,
             "sql" => self.sql(name, text("query")),
             "model" | "agent" => self.ask(name, fields, &from),
             "join" => {
@@ -184,38 +184,36 @@ impl<'a> Writer<'a> {
         );
     }
 
-    /// Runs an installed program. The given files that its arguments name are mounted. If one names
-    /// an output file of the request, the program creates it in `out`, and the plan saves it.
-    fn native(
-        &mut self,
-        name: &str,
-        command: &str,
-        args: &Json,
-        stdin: &str,
-    ) -> Result<(), StepError> {
-        let outputs = self.brief.outputs();
+    /// Runs an installed program. The given files that its arguments name are mounted. If it has an
+    /// output file, the program creates that in `out`, and the plan saves it.
+    fn native(&mut self, name: &str, fields: &Json, stdin: &str) -> Result<(), StepError> {
+        let command = fields["command"].as_str().unwrap_or_default();
+        let args = fields["args"].as_array().into_iter().flatten();
+        let args: Vec<_> = args.filter_map(Json::as_str).collect();
+        let output = fields["output"].as_str().map(without_dot);
+        if let Some(path) = output {
+            if self.brief.has_file(path) {
+                return Err(StepError::GivenOutput(path.to_owned()));
+            }
+            if !args.iter().any(|word| without_dot(word) == path) {
+                return Err(StepError::UnusedOutput(path.to_owned()));
+            }
+        }
+
         let mut words = Vec::new();
         let mut mounts = Map::new();
-        let mut output: Option<&str> = None;
-        for word in args
-            .as_array()
-            .into_iter()
-            .flatten()
-            .filter_map(Json::as_str)
-        {
-            let path = word.trim_start_matches("./");
-            if self.brief.files.iter().any(|file| file.path == path) {
+        for word in args {
+            let path = without_dot(word);
+            if self.brief.has_file(path) {
                 mounts.insert(format!("/{path}"), path.into());
             }
-            if !outputs.iter().any(|known| known == path) {
+            if output == Some(path) {
+                words.push(format!("out/{}", path.rsplit('/').next().unwrap_or(path)));
+            } else {
                 words.push(word.to_owned());
-                continue;
             }
-            if let Some(first) = output.replace(path).filter(|first| *first != path) {
-                return Err(StepError::SeveralOutputs(first.to_owned(), path.to_owned()));
-            }
-            words.push(format!("out/{}", path.rsplit('/').next().unwrap_or(path)));
         }
+
         let mut arguments = format!(
             "command={}, args={}{stdin}",
             quote(command),
@@ -382,6 +380,10 @@ impl<'a> Writer<'a> {
     fn interpreter(&self, name: &str) -> &'a str {
         self.brief.interpreter(name).map_or("", |file| &file.path)
     }
+}
+
+fn without_dot(path: &str) -> &str {
+    path.trim_start_matches("./")
 }
 
 /// Returns a string literal of a plan that stands for exactly `text`.
