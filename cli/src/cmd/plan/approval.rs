@@ -17,6 +17,7 @@ use super::follower::Follower;
 use super::plan_file::{PlanFile, SNAPSHOT_TIMEOUT};
 use super::report::{self, Purpose};
 use super::select::{Selection, abbreviated};
+use crate::cmd::task::payer;
 use crate::confirm::is_confirmed;
 use crate::exit::{RefusedError, UsageError};
 use crate::output::note;
@@ -274,6 +275,9 @@ impl Start {
                 "Approve and run"
             };
             terms.approve(&client, &detail, verbs)?;
+        }
+        if let Some(purpose) = detail.purpose {
+            payer::note_unattested(&client, None, purpose)?;
         }
         let start = routes::RUN_PLAN
             .at(&plan.hash)

@@ -364,6 +364,9 @@ fn summary(page: &mut Page, detail: &PlanDetail, budget: Option<Uftns>) {
         field("problem", problem);
     }
     field("hazard", &plan.hazard.to_string());
+    if let Some(purpose) = detail.purpose {
+        field("purpose", &purpose.to_string());
+    }
     match &detail.simulation {
         Some(simulation) => field("estimate", &amounts(simulation.total).join(", ")),
         None => field("estimate", "none, because the plan has not been simulated"),

@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::path::PathBuf;
 
-use mesh30k_ledger::types::{AccountId, Hash, NodeId, TimeMs, Uftns};
+use mesh30k_ledger::types::{AccountId, Hash, NodeId, Purpose, TimeMs, Uftns};
 use mesh30k_types::failure::Failure;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -113,6 +113,8 @@ pub struct PlanRow {
 pub struct PlanDetail {
     pub plan: PlanRow,
     pub source: String,
+    /// Sets the priority of the plan's tasks and model calls.
+    pub purpose: Option<Purpose>,
     pub parameters: Vec<PlanParameter>,
     pub steps: Vec<StepRow>,
     pub inputs: Vec<InputRow>,

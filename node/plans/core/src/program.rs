@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use mesh30k_ledger::types::{Hash, Uftns};
+use mesh30k_ledger::types::{Hash, Purpose, Uftns};
 
 use crate::action::{Action, Hazard};
 use crate::expression::Expression;
@@ -30,6 +30,8 @@ pub struct Program {
     pub name: Option<String>,
     /// The most that one run may spend, excluding transaction fees.
     pub budget: Uftns,
+    /// Sets the priority of all the tasks and model calls of a run.
+    pub purpose: Option<Purpose>,
     /// Each parameter has one of the first steps, in the same order and with the same name.
     pub parameters: Vec<PlanParameter>,
     /// The paths whose content may change between the runs of a schedule.

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use mesh30k_api::sources::{Outcome, SourceState, Sources};
 use mesh30k_ledger::query::needed_reserve;
-use mesh30k_ledger::types::Uftns;
+use mesh30k_ledger::types::{Purpose, Uftns};
 use mesh30k_models::calls::CallGroup;
 use mesh30k_models::{OpenAiError, Request, RequestBody, Summary};
 use mesh30k_plans_core::action::Action;
@@ -94,9 +94,10 @@ pub(crate) async fn ask(
     services: &Arc<Services>,
     call: &Call,
     quote: Quote,
+    purpose: Option<Purpose>,
 ) -> (Result<Value, Failure>, Output) {
     let mut output = Output::default();
-    let (text, sources) = match answer(services, call, quote, &mut output).await {
+    let (text, sources) = match answer(services, call, quote, purpose, &mut output).await {
         Ok(answer) => answer,
         Err(failure) => return (Err(failure), output),
     };
@@ -120,11 +121,12 @@ async fn answer(
     services: &Arc<Services>,
     call: &Call,
     quote: Quote,
+    purpose: Option<Purpose>,
     output: &mut Output,
 ) -> Result<(String, Option<Sources>), Failure> {
     let contents = Arc::clone(services);
     let arguments = call.arguments.clone();
-    let body = blocking(move || body(&contents, &arguments))
+    let body = blocking(move || body(&contents, &arguments, purpose))
         .await?
         .with("model", name(call));
     let group = CallGroup::new(MAX_COST_DEFAULT);
@@ -225,7 +227,7 @@ fn council_result(text: &str, sources: &Sources) -> Value {
     ])
 }
 
-fn body(services: &Services, arguments: &Fields) -> Result<RequestBody, Failure> {
+fn body(services: &Services, arguments: &Fields, purpose: Option<Purpose>) -> Result<RequestBody, Failure> {
     let mut messages = Vec::new();
     if let Some(system) = arguments.get("system") {
         messages.push(json!({ "role": "system", "content": &*system.to_text(services)? }));
@@ -237,9 +239,11 @@ fn body(services: &Services, arguments: &Fields) -> Result<RequestBody, Failure>
     let mut body = RequestBody::default()
         .with("messages", &messages)
         .with("max_tokens", &max_tokens(arguments));
+    let mut options = json!({ "purpose": purpose });
     if arguments.get("thorough") == Some(&Value::Bool(true)) {
-        body.set("mesh30k", &json!({ "thorough": true }));
+        options["thorough"] = true.into();
     }
+    body.set("mesh30k", &options);
     if let Some(temperature) = arguments.number("temperature") {
         body.set("temperature", &temperature);
     }

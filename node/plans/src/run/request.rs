@@ -49,10 +49,8 @@ impl Worker {
         let is_freeze = self.freeze_test();
         let answer = match kind {
             Some(Kind::Model) => {
-                let answer = self
-                    .stop
-                    .run_until_cancelled(Box::pin(model::ask(services, &call, quote)))
-                    .await;
+                let asking = model::ask(services, &call, quote, self.program.purpose);
+                let answer = self.stop.run_until_cancelled(Box::pin(asking)).await;
                 answer.map(|(value, output)| (value.map_err(RequestError::Known), output))
             }
             _ => Some((

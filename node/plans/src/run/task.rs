@@ -77,6 +77,7 @@ impl Worker {
             spec.id = id;
             spec.options.timeout_ms = remaining_ms.or(spec.options.timeout_ms);
             spec.options.max_cost_uftns = Some(limit);
+            spec.options.purpose = self.program.purpose;
             let is_freeze = self.freeze_test();
             let followed = Followed {
                 id,

@@ -247,6 +247,7 @@ mod tests {
         let program = Program {
             name: None,
             budget: Uftns::ZERO,
+            purpose: None,
             parameters: Vec::new(),
             inputs: BTreeSet::new(),
             replaces: None,

@@ -26,7 +26,7 @@ const CONFINED_CAPABILITIES: [&str; 3] = ["fs.read", "fs.write", "sandbox"];
 ///
 /// A run has the owner's rights. If a login could approve whatever a token proposes, the two
 /// together could use native programs, tools, and agents and models with `--allow owner`, and
-/// exceed the memory limit of a login's jobs.
+/// exceed the memory limit of a login's jobs and the priority of the token's.
 pub(super) fn check_login(
     plan: &PlanRow,
     definition: &Definition,
@@ -49,7 +49,11 @@ pub(super) fn check_login(
     {
         return Err(refused(&format!("it calls {}", action.name)));
     }
-    let memory_mib = job_memory_mib_max(&definition.compile()?);
+    let program = definition.compile()?;
+    if let Some(purpose) = program.purpose.filter(|it| it.needs_attestation()) {
+        return Err(refused(&format!("its purpose is {purpose}")));
+    }
+    let memory_mib = job_memory_mib_max(&program);
     if memory_mib > limit_mib {
         return Err(refused(&format!(
             "a step's `memory` is {memory_mib} MiB, but a login's limit is {limit_mib} MiB"

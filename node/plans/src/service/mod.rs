@@ -386,6 +386,7 @@ impl Shared {
             plan: self.row(record),
             source: definition.source.clone(),
             steps: program.rows(),
+            purpose: program.purpose,
             parameters: program.parameters,
             inputs: definition.inputs.iter().map(input).collect(),
             simulation,

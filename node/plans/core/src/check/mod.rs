@@ -19,7 +19,7 @@ mod paths;
 mod steps;
 
 pub use checker::DIAGNOSTICS_MAX;
-use mesh30k_ledger::types::{Hash, Uftns};
+use mesh30k_ledger::types::{Hash, Purpose, Uftns};
 
 use self::checker::Checker;
 use crate::action::Hazard;
@@ -64,6 +64,9 @@ pub fn compile(source: &str, catalog: &Catalog) -> Result<Program, Vec<Diagnosti
     let budget = setting("budget")
         .map(budget)
         .and_then(|budget| budget.map_err(|error| checker.report(error)).ok());
+    let purpose = setting("purpose")
+        .map(purpose)
+        .and_then(|purpose| purpose.map_err(|error| checker.report(error)).ok());
     let replaces = setting("replaces")
         .map(run_id)
         .and_then(|run| run.map_err(|error| checker.report(error)).ok());
@@ -72,6 +75,7 @@ pub fn compile(source: &str, catalog: &Catalog) -> Result<Program, Vec<Diagnosti
         let program = Program {
             name,
             budget: budget.unwrap_or(BUDGET_DEFAULT),
+            purpose,
             parameters,
             inputs,
             replaces,
@@ -157,6 +161,20 @@ fn budget(node: &Node) -> Result<Uftns, Diagnostic> {
             .error("`budget` needs an amount in FTNS")
             .help(help)
     })
+}
+
+fn purpose(node: &Node) -> Result<Purpose, Diagnostic> {
+    if let Form::Text(text) = &node.form
+        && let Ok(purpose) = text.parse()
+    {
+        return Ok(purpose);
+    }
+
+    let names: Vec<_> = Purpose::ALL.iter().map(|it| format!("\"{it}\"")).collect();
+    Err(node
+        .span
+        .error("`purpose` needs the name of a purpose")
+        .help(format!("write one of {}", names.join(", "))))
 }
 
 fn run_id(node: &Node) -> Result<Hash, Diagnostic> {
