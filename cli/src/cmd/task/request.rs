@@ -190,11 +190,13 @@ impl Request {
         let project = self.job.project.then(current).transpose()?;
         let mut mounts = Mounts::read(project.as_deref(), &self.job.mounts(), kind, &selection)?;
         let mut part_files = PartFiles::default();
-        if kind == Kind::Native {
-            let current = current()?;
-            for message in mounts.add_named(&self.args, &current) {
+        if Kind::JOBS.contains(&kind) && !self.args.is_empty() {
+            for message in mounts.add_named(kind, &self.args, &current()?) {
                 note(message);
             }
+        }
+        if kind == Kind::Native {
+            let current = current()?;
             let search = Search {
                 current: &current,
                 selection: &selection,

@@ -1,4 +1,4 @@
-//! `--project`, `--mount`, and the files that a native command names: the local files that all
+//! `--project`, `--mount`, and the files that a command names: the local files that all
 //! parts see.
 
 mod git;
@@ -120,7 +120,7 @@ pub(super) struct Mounts {
     is_project: bool,
 }
 
-/// What a word of a native command refers to on this machine.
+/// What a word of a command refers to on this machine.
 #[derive(Debug, PartialEq, Eq)]
 enum Reference {
     /// A file that is sent without being asked for, with its path in the job.
@@ -247,15 +247,16 @@ impl Mounts {
         }
     }
 
-    /// Adds the files below the canonical directory `current` that a native command names. Returns
-    /// notices about them, and about the local paths that the job will not see.
-    pub(super) fn add_named(&mut self, args: &[String], current: &Path) -> Vec<String> {
+    /// Adds the files below the canonical directory `current` that a command names. Returns
+    /// notices about them, and about the local paths that the job will not see. `args` starts with
+    /// the command only for a native job.
+    pub(super) fn add_named(&mut self, kind: Kind, args: &[String], current: &Path) -> Vec<String> {
         let mounted = self.merged();
         let mut named = LocalTree::new();
         let mut unsent = BTreeSet::new();
         for (position, arg) in args.iter().enumerate() {
             // The host looks up a command without a slash in its PATH.
-            if position == 0 && !arg.contains('/') {
+            if kind == Kind::Native && position == 0 && !arg.contains('/') {
                 continue;
             }
             // A word inside code may only look like a path, so it gets no more than a hint.
@@ -274,6 +275,9 @@ impl Mounts {
                 .into_iter()
                 .filter_map(constant_path)
             {
+                if kind == Kind::Wasm && is_in_sandbox(&path, &mounted) {
+                    continue;
+                }
                 match reference(&path, current, &mounted, self.is_project) {
                     Some(Reference::File(name)) => {
                         drop(named.insert(name, LocalEntry::File(current.join(path))))
@@ -291,6 +295,7 @@ impl Mounts {
             .collect();
         notices.extend(
             args.first()
+                .filter(|_| kind == Kind::Native)
                 .and_then(|command| command_hint(command, current)),
         );
         if !named.is_empty() {
@@ -347,6 +352,15 @@ impl Mounts {
         }
         merged
     }
+}
+
+/// Returns whether a path names a mount of a WASI job, or a directory in which it writes. Its
+/// working directory is `/`.
+fn is_in_sandbox(path: &str, mounted: &LocalTree) -> bool {
+    relative(path.trim_start_matches('/')).is_some_and(|name| {
+        let is_mounted = mounted.keys().any(|known| is_below(known, &name));
+        is_mounted || is_below(&name, OUT) || is_below(&name, TMP)
+    })
 }
 
 /// Returns `word` if it has no placeholder.
@@ -545,6 +559,7 @@ mod tests {
         let sent = |args: &[&str]| {
             let mut mounts = Mounts::default();
             let notices = mounts.add_named(
+                Kind::Native,
                 &args.iter().map(ToString::to_string).collect::<Vec<_>>(),
                 &current,
             );
@@ -591,6 +606,23 @@ mod tests {
     }
 
     #[test]
+    fn wasi_job_gets_the_files_that_its_arguments_name() {
+        let (_home, current) = project();
+        fs::create_dir(current.join(TMP)).unwrap();
+        fs::write(current.join("tmp/a"), "").unwrap();
+        let args = ["python", "--in=data/a.csv", "tmp/a", "out/old.txt", ".env"];
+
+        let mut mounts = Mounts::default();
+        let notices = mounts.add_named(Kind::Wasm, &args.map(String::from), &current);
+
+        assert!(mounts.merged().keys().eq(["data/a.csv", "python"]));
+        assert!(
+            notices.len() == 2 && notices[1].contains("--mount .env"),
+            "{notices:?}"
+        );
+    }
+
+    #[test]
     fn named_files_join_the_project_and_leave_the_warning() {
         let (_home, current) = project();
         fs::write(current.join(".gitignore"), "*.csv").unwrap();
@@ -598,6 +630,7 @@ mod tests {
         let mut mounts =
             Mounts::read(Some(&current), &[], Kind::Native, &Selection::default()).unwrap();
         mounts.add_named(
+            Kind::Native,
             &["cat", "latest/a.csv", "alias"].map(String::from),
             &current,
         );
@@ -635,7 +668,7 @@ mod tests {
         .unwrap();
         assert!(
             mounts
-                .add_named(&["./run.sh", "data"].map(String::from), &current)
+                .add_named(Kind::Native, &["./run.sh", "data"].map(String::from), &current)
                 .is_empty()
         );
         assert_eq!(
