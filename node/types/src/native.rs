@@ -51,6 +51,8 @@ pub struct NativeJob {
     pub resources: ResourceRequest,
     /// Whether the program may use the network. The host's owner must allow it too.
     pub needs_network: bool,
+    /// Whether a host that runs jobs unconfined must refuse this one.
+    pub needs_confinement: bool,
     pub connectivity: Connectivity,
 }
 
@@ -208,6 +210,7 @@ pub struct Requirements {
     pub environment: Option<Environment>,
     pub resources: ResourceRequest,
     pub needs_network: bool,
+    pub needs_confinement: bool,
     pub connectivity: Connectivity,
 }
 
@@ -227,6 +230,7 @@ impl fmt::Debug for NativeJob {
             .field("environment", &self.environment)
             .field("resources", &self.resources)
             .field("needs_network", &self.needs_network)
+            .field("needs_confinement", &self.needs_confinement)
             .field("connectivity", &self.connectivity)
             .finish()
     }
@@ -257,6 +261,7 @@ impl NativeJob {
             environment: self.environment.clone(),
             resources: self.resources,
             needs_network: self.needs_network,
+            needs_confinement: self.needs_confinement,
             connectivity: self.connectivity,
         }
     }

@@ -43,6 +43,7 @@ pub(super) fn program(arguments: &Fields, env: BTreeMap<String, String>) -> Nati
         resources,
         // A run repeats an interrupted call without asking, which is safe only without the network.
         needs_network: false,
+        needs_confinement: false,
         checkpoint: None,
         is_idempotent: arguments.get("cache") == Some(&Value::Bool(true)),
     }

@@ -105,6 +105,9 @@ pub struct NativeProgram {
     pub resources: ResourceRequest,
     #[serde(default)]
     pub needs_network: bool,
+    /// Keeps the parts away from hosts that run jobs unconfined.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub needs_confinement: bool,
     /// A task with ranks must have `together`, and one part for each rank.
     #[serde(default, skip_serializing_if = "Connectivity::is_none")]
     pub connectivity: Connectivity,
@@ -670,6 +673,7 @@ impl NativeProgram {
             environment: self.environment.clone(),
             resources: self.resources,
             needs_network: self.needs_network,
+            needs_confinement: self.needs_confinement,
             connectivity: self.connectivity,
             checkpoint: self.checkpoint.clone(),
         }

@@ -68,6 +68,9 @@ impl Executor {
         if person.node == services.me() && person.token.is_some() {
             self.check_confinement().await?;
         }
+        if wanted.needs_confinement {
+            self.check_required_confinement().await?;
+        }
         self.data_sets.links(&wanted.data).await?;
         let needs = self.needs(&wanted.resources, is_foreign)?;
         let fingerprint = match &wanted.environment {
@@ -144,6 +147,9 @@ impl Executor {
         let is_foreign = options.origin.is_foreign();
         if inputs.requester == services.me() && options.origin.token.is_some() {
             self.check_confinement().await?;
+        }
+        if job.needs_confinement {
+            self.check_required_confinement().await?;
         }
         let needs = self.needs(&job.resources, is_foreign)?;
         let priority = match options.origin.foreign_priority {

@@ -65,16 +65,30 @@ impl Executor {
 
     /// Refuses a token's work on a machine where it could read the owner token.
     pub(crate) async fn check_confinement(&self) -> Result<(), Failure> {
-        let enforcement = self.services.native.enforcement().await;
-        if enforcement
-            .confinement
-            .is_some_and(|confinement| confinement != Confinement::Unconfined)
-        {
+        if self.confines_jobs().await {
             return Ok(());
         }
         Err(Failure::declined(
             "the host cannot confine native jobs, and never runs those of its tokens unconfined; \
              its owner can see the remedy with `mesh30k doctor`",
         ))
+    }
+
+    /// Refuses a job that needs confinement on a machine that has none.
+    pub(super) async fn check_required_confinement(&self) -> Result<(), Failure> {
+        if self.confines_jobs().await {
+            return Ok(());
+        }
+        Err(Failure::declined(
+            "the host cannot confine native jobs, which a plan's trial needs; its owner can see \
+             the remedy with `mesh30k doctor`",
+        ))
+    }
+
+    async fn confines_jobs(&self) -> bool {
+        let enforcement = self.services.native.enforcement().await;
+        enforcement
+            .confinement
+            .is_some_and(|confinement| confinement != Confinement::Unconfined)
     }
 }

@@ -103,6 +103,7 @@ pub fn samples() -> Vec<(&'static str, Vec<u8>)> {
         environment: None,
         resources: ResourceRequest::default(),
         needs_network: false,
+        needs_confinement: false,
         checkpoint: None,
         connectivity: Connectivity::default(),
     };

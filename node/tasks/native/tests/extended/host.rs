@@ -185,6 +185,7 @@ impl Host {
                 ..ResourceRequest::default()
             },
             needs_network: false,
+            needs_confinement: false,
             checkpoint: None,
             connectivity: Connectivity::default(),
         };
