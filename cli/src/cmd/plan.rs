@@ -8,12 +8,14 @@
 //!   the run with its `arguments`.
 //! - `follower` shows a run's progress, `questions` asks its questions, and `runs` has the other
 //!   commands on runs.
+//! - `changes` previews and applies a trial, and undoes a run.
 //! - `draft` asks a model for a plan. `actions` and `examples` print the vocabulary and the shipped
 //!   plans.
 
 mod actions;
 mod approval;
 mod arguments;
+mod changes;
 mod draft;
 mod examples;
 mod follower;
@@ -42,6 +44,7 @@ use crate::session::Session;
 
 const RUN_HELP: &str = "Examples:
   mesh30k plan run delays.plan
+  mesh30k plan run edit.plan --trial
   mesh30k plan run delays.plan --cron \"0 3 * * *\"
   mesh30k plan run solve.plan --arg question=\"Why is the sky blue?\"
   mesh30k plan run solve.plan --arg-file question=question.txt
@@ -64,6 +67,23 @@ pub(crate) enum Plan {
     /// you cancel it.
     #[command(after_help = RUN_HELP)]
     Run(Start),
+    /// Write the files that a trial has previewed. Calls no model.
+    ///
+    /// If one of the files was edited after the trial, it writes none.
+    #[command(after_help = "Example: mesh30k plan apply edit")]
+    Apply {
+        /// A trial's id, or a plan's hash, name or file for its latest trial.
+        run: String,
+    },
+    /// Restore the files that a run has changed, and name the effects that remain.
+    ///
+    /// It first cancels a run that could continue. A file that was edited after the run stays as it
+    /// is, and the exit code is then 1.
+    #[command(after_help = "Example: mesh30k plan undo edit")]
+    Undo {
+        /// A run's id, or a plan's hash, name or file for its latest run or applied trial.
+        run: String,
+    },
     /// List the plans that wait for approval, the schedules and the runs.
     #[command(after_help = "Example: mesh30k plan list")]
     List {
@@ -193,6 +213,8 @@ impl Plan {
             Self::Fmt(format) => format.run(),
             Self::Simulate(simulate) => simulate.run(session),
             Self::Run(start) => start.run(session),
+            Self::Apply { run } => changes::apply(session, &run),
+            Self::Undo { run } => changes::undo(session, &run),
             Self::Approve(approve) => approve.run(session),
             Self::Revoke { plan } => approval::revoke(session, &plan),
             Self::Show { plan } => list::show(session, plan.as_deref()),

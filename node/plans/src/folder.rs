@@ -1,5 +1,7 @@
 //! A plan's folder: the only part of the file system that the plan can read and write.
 
+mod undo;
+
 use std::fs::File;
 use std::io::{self, Read};
 use std::path::{Path, PathBuf};
@@ -9,6 +11,7 @@ use mesh30k_files::confined::{ConfinedDir, ConfinedError, Rules, is_hidden};
 use mesh30k_types::blob::check_path;
 use mesh30k_types::failure::Failure;
 
+pub(crate) use self::undo::{Undone, content_of};
 use crate::services::Services;
 
 /// The directory of the folders that the node creates for plans, in the data directory.
@@ -23,9 +26,6 @@ const RULES: Rules = Rules {
     allows_hidden: false,
     is_durable: true,
 };
-
-/// Holds the files that runs have replaced. A plan cannot reach it, because it is hidden.
-const REPLACED_DIR: &str = ".replaced";
 
 /// Receives a file and its path.
 type Visitor<'a> = dyn FnMut(&str, File) -> Result<(), Failure> + 'a;
@@ -114,32 +114,6 @@ impl Folder {
     pub(crate) fn entry(&self, path: &str) -> Result<Option<Entry>, Failure> {
         check(path)?;
         if_exists(path, self.root.entry(path.as_ref()))
-    }
-
-    /// Copies a file to [`REPLACED_DIR`], unless this run has replaced it before.
-    pub(crate) fn keep(&self, path: &str, run: &str) -> Result<(), Failure> {
-        let Some(mut old) = self.read(path)? else {
-            return Ok(());
-        };
-        let rules = Rules {
-            allows_hidden: true,
-            ..RULES
-        };
-        let backup = format!("{REPLACED_DIR}/before-{run}/{path}");
-        let kept = ConfinedDir::open_canonical(&self.path, rules).and_then(|root| {
-            if root.file(backup.as_ref()).is_ok() {
-                return Ok(());
-            }
-            match root.create(&Path::new(REPLACED_DIR).join(".gitignore"), b"*\n") {
-                Ok(()) | Err(ConfinedError::Exists(_)) => {}
-                Err(error) => return Err(error),
-            }
-            root.replace(backup.as_ref(), |copy| {
-                copy.set_permissions(old.metadata()?.permissions())?;
-                io::copy(&mut old, copy).map(drop)
-            })
-        });
-        kept.map_err(|error| failure("write", &backup, error))
     }
 
     /// Writes a file atomically and durably, and creates its directories. A replaced file keeps its
@@ -246,7 +220,7 @@ mod tests {
     use super::*;
 
     /// Returns a directory with a secret, and a folder in it that contains the data directory.
-    fn scene() -> (tempfile::TempDir, Folder) {
+    pub(super) fn scene() -> (tempfile::TempDir, Folder) {
         let outside = tempfile::tempdir().unwrap();
         let path = outside.path().canonicalize().unwrap().join("folder");
         fs::create_dir_all(path.join("data/keys")).unwrap();
@@ -313,17 +287,6 @@ mod tests {
         };
         walk(&directory, "a", &mut visit).unwrap();
         assert_eq!(found, [("b/c".to_owned(), 0o600, "new".to_owned())]);
-    }
-
-    #[test]
-    fn content_from_before_the_run_is_kept() {
-        let (_outside, folder) = scene();
-        for content in ["mine", "first round", "second round"] {
-            folder.keep("a/b", "5f").unwrap();
-            folder.replace("a/b", &mut content.as_bytes()).unwrap();
-        }
-        let kept = folder.path.join(".replaced/before-5f/a/b");
-        assert_eq!(fs::read_to_string(kept).unwrap(), "mine");
     }
 
     #[test]

@@ -36,6 +36,9 @@ pub(crate) struct Definition {
     /// The values of the plan's parameters. Only a run has them, and the hash does not cover them.
     #[serde(default)]
     pub(crate) arguments: Fields,
+    /// True for a run that holds its writes back. The hash does not cover it either.
+    #[serde(default)]
+    pub(crate) is_trial: bool,
 }
 
 /// A plan that is ready to be simulated or run.

@@ -12,7 +12,9 @@ use mesh30k_api::routes;
 use mesh30k_api::runs::{AuditParams, RunChangeParams, StepParams};
 use mesh30k_api::wait::Wait;
 use mesh30k_plans::Run;
-use mesh30k_plans_core::api::{AnswerRequest, AuditEntry, ResumeRequest, RunDetail, RunRow};
+use mesh30k_plans_core::api::{
+    AnswerRequest, AuditEntry, FileWrite, FolderUpdate, ResumeRequest, RunDetail, RunRow,
+};
 use mesh30k_tasks::gate;
 use mesh30k_tasks_core::caller::Caller;
 use tokio::time::timeout;
@@ -37,6 +39,9 @@ pub(super) fn routes() -> Routes {
         .route(routes::PAUSE_RUN, pause)
         .route(routes::RESUME_RUN, resume)
         .route(routes::CANCEL_RUN, cancel)
+        .route(routes::RUN_CHANGES, changes)
+        .route(routes::APPLY_RUN, apply)
+        .route(routes::UNDO_RUN, undo)
         .route(routes::ANSWER_RUN, answer)
 }
 
@@ -93,6 +98,30 @@ async fn resume(
 
 async fn cancel(State(state): State<ApiState>, Segment(id): Segment<String>) -> Answer<RunRow> {
     Ok(Json(find(&state, &id)?.cancel().await?))
+}
+
+async fn changes(
+    State(state): State<ApiState>,
+    Segment(id): Segment<String>,
+) -> Answer<Vec<FileWrite>> {
+    Ok(Json(find(&state, &id)?.changes().await?))
+}
+
+/// Queues for the lock on writes, so it must not wait at the gate.
+async fn apply(
+    State(state): State<ApiState>,
+    Extension(caller): Extension<Caller>,
+    Segment(id): Segment<String>,
+) -> Answer<FolderUpdate> {
+    let run = find(&state, &id)?;
+    Ok(Json(
+        gate::exempt(state.member()?.plans.apply(&run, caller)).await?,
+    ))
+}
+
+/// Queues for the lock on writes, so it must not wait at the gate.
+async fn undo(State(state): State<ApiState>, Segment(id): Segment<String>) -> Answer<FolderUpdate> {
+    Ok(Json(gate::exempt(find(&state, &id)?.undo()).await?))
 }
 
 async fn answer(

@@ -61,6 +61,12 @@ pub(crate) struct Start {
     approve: Approve,
     #[command(flatten)]
     arguments: RunArguments,
+    /// Run the models and confined jobs, but only preview the writes; continue with `plan apply`.
+    ///
+    /// A trial needs the same approval and budget as a run. It stops before a step that calls an
+    /// agent, a tool or an event.
+    #[arg(long)]
+    trial: bool,
     /// Print the run's id and return at once.
     #[arg(long)]
     detach: bool,
@@ -98,7 +104,7 @@ impl Approve {
     pub(super) fn run(self, session: &Session) -> Result<Output> {
         let client = session.home_node()?;
         let detail = self.load(session, false)?;
-        let plan = self.approve(&client, &detail, "Approve")?;
+        let plan = self.approve(&client, &detail, "Approve", false)?;
         let mut out = Output::new(&plan);
         let hash = abbreviated(&plan.hash);
         if let Some(approval) = &plan.approval {
@@ -146,7 +152,13 @@ impl Approve {
 
     /// Shows the report, and approves the plan if the owner agrees or has passed `--yes`. `verbs`
     /// starts the question.
-    fn approve(&self, client: &ApiClient, detail: &PlanDetail, verbs: &str) -> Result<PlanRow> {
+    fn approve(
+        &self,
+        client: &ApiClient,
+        detail: &PlanDetail,
+        verbs: &str,
+        is_trial: bool,
+    ) -> Result<PlanRow> {
         let plan = &detail.plan;
         let mut page = report::render(detail, self.budget, Purpose::Approval);
         if let Some(changes) = changes(client, detail) {
@@ -163,7 +175,7 @@ impl Approve {
             for text in review {
                 note(text);
             }
-            ensure!(io::stdin().is_terminal(), self.refusal(detail));
+            ensure!(io::stdin().is_terminal(), self.refusal(detail, is_trial));
             if !is_confirmed(&format!("{verbs} this plan?"))? {
                 // Revoking deletes only a proposal. The owner's own plan would stay in the list.
                 if plan.is_proposal {
@@ -193,9 +205,10 @@ impl Approve {
         plan.may_run && self.expires.is_none() && self.budget.is_none_or(|budget| budget == granted)
     }
 
-    fn refusal(&self, detail: &PlanDetail) -> RefusedError {
+    fn refusal(&self, detail: &PlanDetail, is_trial: bool) -> RefusedError {
         let hash = abbreviated(&detail.plan.hash);
         let run = run_command(detail);
+        let trial = if is_trial { " --trial" } else { "" };
         let budget = self
             .budget
             .map(|budget| format!(" --max-cost {budget}").replace(" FTNS", ""))
@@ -208,7 +221,7 @@ impl Approve {
             "the plan is not approved, and there is no terminal to ask on. Pass --yes, or run this \
              in a terminal:\n\
              mesh30k plan approve {hash}{budget}{expires}\n\
-             {run}"
+             {run}{trial}"
         ))
     }
 }
@@ -269,19 +282,22 @@ impl Start {
         let client = session.home_node()?;
         let plan = &detail.plan;
         if !terms.is_granted(plan) {
-            let verbs = if plan.schedule.is_some() {
+            let verbs = if self.trial {
+                "Approve and try"
+            } else if plan.schedule.is_some() {
                 "Approve and schedule"
             } else {
                 "Approve and run"
             };
-            terms.approve(&client, &detail, verbs)?;
+            terms.approve(&client, &detail, verbs, self.trial)?;
         }
         if let Some(purpose) = detail.purpose {
             payer::note_unattested(&client, None, purpose)?;
         }
-        let start = routes::RUN_PLAN
-            .at(&plan.hash)
-            .with(&StartRequest { arguments });
+        let start = routes::RUN_PLAN.at(&plan.hash).with(&StartRequest {
+            arguments,
+            is_trial: self.trial,
+        });
         let started = client.call_within(start, SNAPSHOT_TIMEOUT)?;
         let mut out = Output::new(&started);
         match &started.run {

@@ -10,11 +10,12 @@ use mesh30k_api::routes::{self, Endpoint, Raw};
 use mesh30k_api::runs::StepParams;
 use mesh30k_client::ApiClient;
 use mesh30k_ledger::types::{Hash, SpanMs};
-use mesh30k_plans_core::api::{PlanDetail, RunDetail, RunRow, RunState};
+use mesh30k_plans_core::api::{FileWrite, PlanDetail, RunDetail, RunRow, RunState};
 use mesh30k_terminal::{Tone, columns, count, erase_line, prompt};
 use signal_hook::consts::SIGINT;
 use signal_hook::iterator::Signals;
 
+use super::changes::{held_writes, preview};
 use super::page::{Page, copy_bytes};
 use super::questions::{self, Prompter};
 use super::select::next_change;
@@ -104,8 +105,10 @@ impl Follower {
         let short = self.id.short();
         let plan = self.client.call(routes::PLAN.at(&run.plan)).ok();
         let has_result = run.state == RunState::Done
+            && run.reason.is_none()
             && plan.as_ref().is_none_or(|plan| has_result(plan, detail));
-        let mut out = self.report(detail, has_result)?;
+        let held = held_writes(&self.client, run)?;
+        let mut out = self.report(detail, held.as_deref(), has_result)?;
         if has_result {
             write_result(&mut out, &self.client, output_of(run, None));
         }
@@ -114,6 +117,9 @@ impl Follower {
         for path in &detail.written {
             page.entry("wrote ", &located(&folder, path));
         }
+        if let Some(writes) = &held {
+            preview(&mut page, run, writes, false);
+        }
         for text in page.lines() {
             out.hint(text);
         }
@@ -121,12 +127,22 @@ impl Follower {
         for text in explanation(run).lines() {
             out.hint(text);
         }
+        if run.state == RunState::Done && held.is_some_and(|writes| !writes.is_empty()) {
+            out.hint(format_args!(
+                "Nothing has been written. Next: mesh30k plan apply {short}"
+            ));
+        }
         let code = match run.state {
             RunState::Failed => {
                 out.note("If the plan is wrong, edit it and run it again.");
                 out.note(format_args!(
                     "To try the failed steps again: mesh30k plan resume {short}"
                 ));
+                if !detail.written.is_empty() {
+                    out.note(format_args!(
+                        "To restore the files: mesh30k plan undo {short}"
+                    ));
+                }
                 run.failure.as_ref().map_or(ExitCode::Failed, |failure| {
                     ExitCode::of_failure(failure.code)
                 })
@@ -142,9 +158,17 @@ impl Follower {
         Ok(out)
     }
 
-    /// Returns an output whose JSON is the run with its result.
-    fn report(&self, detail: &RunDetail, has_result: bool) -> Result<Output> {
+    /// Returns an output whose JSON is the run with its result, and the writes that it holds back.
+    fn report(
+        &self,
+        detail: &RunDetail,
+        held: Option<&[FileWrite]>,
+        has_result: bool,
+    ) -> Result<Output> {
         let mut report = serde_json::to_value(detail)?;
+        if let Some(writes) = held {
+            report["changes"] = serde_json::to_value(writes)?;
+        }
         let client = self.client.clone();
         let output = routes::RUN_OUTPUT.at(&self.id);
         Ok(Output::lazy(move || {
@@ -217,8 +241,9 @@ pub(super) fn bill(run: &RunRow) -> String {
     let cost = price(run.cost_uftns);
     let carbon = carbon(run.carbon_ug);
     let time = time.unwrap_or_default();
+    let noun = if run.is_trial { "trial" } else { "run" };
     format!(
-        "run {} {state}{time}: {calls}{reused}, {cost}, an estimated {carbon} CO2e",
+        "{noun} {} {state}{time}: {calls}{reused}, {cost}, an estimated {carbon} CO2e",
         run.id.short()
     )
 }

@@ -4,9 +4,10 @@ use std::collections::BTreeSet;
 
 use anyhow::{Context as _, Result};
 use mesh30k_api::routes;
-use mesh30k_plans_core::api::{PlanRow, RunDetail, RunRow, RunState, StepModel};
+use mesh30k_plans_core::api::{FileState, PlanRow, RunDetail, RunRow, RunState, StepModel};
 use serde_json::json;
 
+use super::changes::{held_writes, preview};
 use super::follower::{bill, located};
 use super::page::Page;
 use super::select::{Selection, abbreviated, is_scheduled};
@@ -126,10 +127,18 @@ fn schedule_row(plan: &PlanRow) -> Vec<String> {
 
 fn run_row(run: &RunRow) -> Vec<String> {
     let calls = run.calls_done.to_string();
+    let files = match run.files {
+        FileState::Held => ", trial",
+        FileState::PartlyApplied => ", partly applied",
+        FileState::Written if run.is_trial => ", applied",
+        FileState::Written => "",
+        FileState::PartlyUndone => ", partly undone",
+        FileState::Undone => ", undone",
+    };
     vec![
         run.id.short(),
         run.name.clone(),
-        run.state.to_string(),
+        format!("{}{files}", run.state),
         utc(run.started),
         calls,
         price(run.cost_uftns),
@@ -175,6 +184,9 @@ pub(super) fn show(session: &Session, target: Option<&str>) -> Result<Output> {
     );
     for path in &run.written {
         page.entry("  wrote ", &located(&plan.plan.folder, path));
+    }
+    if let Some(writes) = held_writes(&client, &run.run)? {
+        preview(&mut page, &run.run, &writes, true);
     }
     if !run.models.is_empty() {
         let rows = run.models.iter().map(

@@ -11,7 +11,7 @@ use anyhow::{Result, ensure};
 use mesh30k_files::confined::{ConfinedDir, Entry, Rules};
 use mesh30k_ledger::features::carbon::ESTIMATE_METHOD;
 use mesh30k_ledger::types::{SpanMs, Uftns};
-use mesh30k_plans_core::api::{Disclosure, Estimate, InputRow, PlanDetail, Simulation};
+use mesh30k_plans_core::api::{Disclosure, Estimate, FileWrite, InputRow, PlanDetail, Simulation};
 use mesh30k_plans_core::parameter::PlanParameter;
 use mesh30k_plans_core::types::Type;
 use mesh30k_terminal::count;
@@ -238,42 +238,47 @@ fn files(page: &mut Page, detail: &PlanDetail, simulation: &Simulation, is_full:
         page.entry("  reads    ", &format!("{} ({state}{binding})", input.path));
     }
     for write in &simulation.writes {
-        let lead = match (write.is_append, write.exists) {
-            (true, _) => "  appends  ",
-            (false, true) => "  replaces ",
-            (false, false) if write.path.contains('*') => "  writes   ",
-            (false, false) => "  creates  ",
-        };
-        let remark = match write.diff.as_deref() {
-            None if write.path.contains('*') && !write.is_append => {
-                " (no preview; may replace existing files)"
-            }
-            None => " (no preview)",
-            Some("") => " (unchanged)",
-            Some(_) => "",
-        };
-        page.entry(lead, &format!("{}{remark}", write.path));
-        let diff = write.diff.as_deref().unwrap_or_default();
-        let diff_lines_max = match (is_full, write.exists) {
-            (true, _) => usize::MAX,
-            (false, true) => DIFF_LINES_MAX,
-            (false, false) => NEW_FILE_LINES_MAX,
-        };
-        for line in diff.lines().take(diff_lines_max) {
-            page.quote(line);
-        }
-        if let hidden @ 1.. = diff.lines().count().saturating_sub(diff_lines_max) {
-            page.entry(
-                "  ... ",
-                &format!(
-                    "and {}; `mesh30k plan show {hash}` prints them",
-                    count(hidden, "more line")
-                ),
-            );
-        }
+        file_write(page, write, &hash, is_full);
     }
     if inputs.is_empty() && simulation.writes.is_empty() {
         page.entry("  ", "none");
+    }
+}
+
+/// Adds a written file with its diff. `plan show ID` prints the lines that it omits.
+pub(super) fn file_write(page: &mut Page, write: &FileWrite, id: &str, is_full: bool) {
+    let lead = match (write.is_append, write.exists) {
+        (true, _) => "  appends  ",
+        (false, true) => "  replaces ",
+        (false, false) if write.path.contains('*') => "  writes   ",
+        (false, false) => "  creates  ",
+    };
+    let remark = match write.diff.as_deref() {
+        None if write.path.contains('*') && !write.is_append => {
+            " (no preview; may replace existing files)"
+        }
+        None => " (no preview)",
+        Some("") => " (unchanged)",
+        Some(_) => "",
+    };
+    page.entry(lead, &format!("{}{remark}", write.path));
+    let diff = write.diff.as_deref().unwrap_or_default();
+    let diff_lines_max = match (is_full, write.exists) {
+        (true, _) => usize::MAX,
+        (false, true) => DIFF_LINES_MAX,
+        (false, false) => NEW_FILE_LINES_MAX,
+    };
+    for line in diff.lines().take(diff_lines_max) {
+        page.quote(line);
+    }
+    if let hidden @ 1.. = diff.lines().count().saturating_sub(diff_lines_max) {
+        page.entry(
+            "  ... ",
+            &format!(
+                "and {}; `mesh30k plan show {id}` prints them",
+                count(hidden, "more line")
+            ),
+        );
     }
 }
 

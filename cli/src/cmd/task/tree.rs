@@ -668,7 +668,11 @@ mod tests {
         .unwrap();
         assert!(
             mounts
-                .add_named(Kind::Native, &["./run.sh", "data"].map(String::from), &current)
+                .add_named(
+                    Kind::Native,
+                    &["./run.sh", "data"].map(String::from),
+                    &current
+                )
                 .is_empty()
         );
         assert_eq!(

@@ -416,6 +416,12 @@ routes! {
         at Text, with plans::ResumeRequest => plans::RunRow;
     /// End a run and cancel its calls
     CANCEL_RUN: POST "/v1/runs/{id}/cancel", Operate, at Text => plans::RunRow;
+    /// List the files that a run has changed or holds back, with their diffs
+    RUN_CHANGES: GET "/v1/runs/{id}/changes", Administer, at Text => Vec<plans::FileWrite>;
+    /// Write the files that a trial has held back
+    APPLY_RUN: POST "/v1/runs/{id}/apply", Administer, at Text => plans::FolderUpdate;
+    /// End a run, and restore the files that it has changed
+    UNDO_RUN: POST "/v1/runs/{id}/undo", Administer, at Text => plans::FolderUpdate;
     /// Answer a run's question
     ANSWER_RUN: POST "/v1/runs/{id}/answer", Operate,
         at Text, with plans::AnswerRequest => plans::RunRow;

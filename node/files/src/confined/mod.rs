@@ -282,6 +282,25 @@ impl ConfinedDir {
         parent.sync()
     }
 
+    /// Removes a directory, if it exists and is empty.
+    ///
+    /// # Errors
+    /// The path breaks a rule or is a file, or the directory cannot be removed.
+    pub fn remove_if_empty(&self, path: &Path) -> Result<()> {
+        let removed = self
+            .parent(path, Self::subdirectory)
+            .and_then(|(parent, name)| {
+                parent.inspect(name)?;
+                parent.dir.remove_dir(name)?;
+                parent.sync()
+            });
+        match removed {
+            Err(ConfinedError::Io(error)) if error.kind() == ErrorKind::DirectoryNotEmpty => Ok(()),
+            Err(error) if error.is_not_found() => Ok(()),
+            removed => removed,
+        }
+    }
+
     /// Writes a new file in place, and creates its directories.
     ///
     /// # Errors

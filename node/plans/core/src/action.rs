@@ -92,6 +92,12 @@ impl Action {
         &ALL
     }
 
+    /// Returns whether a call can change something that no undo restores. Such a call must not be
+    /// repeated after an interruption. A native job starts in a fresh directory and has no network.
+    pub fn is_irreversible(&self) -> bool {
+        self.hazard == Hazard::High && (self.tool.is_some() || self.name != "native.run")
+    }
+
     /// Returns the parameter that plans write as `name`.
     pub fn parameter(&self, name: &str) -> Option<&Parameter> {
         self.parameters

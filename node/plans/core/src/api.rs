@@ -167,6 +167,9 @@ pub struct StartRequest {
     /// The values of the plan's parameters, by name. Each is written as a text, such as `"3"` or
     /// `"true"`. A schedule uses them for all its runs. Only the owner may set them.
     pub arguments: BTreeMap<String, String>,
+    /// Starts a trial, which holds its writes back and calls no agent, tool or event. It leaves a
+    /// schedule as it is.
+    pub is_trial: bool,
 }
 
 /// Response of `POST /v1/plans/{id}/run`.
@@ -232,7 +235,7 @@ pub struct Effect {
     pub is_conditional: bool,
 }
 
-/// A file that a run would write.
+/// A file that a run would write, or has written.
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct FileWrite {
     pub step: String,
@@ -265,7 +268,11 @@ pub struct RunRow {
     pub plan: Hash,
     pub name: String,
     pub state: RunState,
-    /// Why the run has failed, is paused or is waiting.
+    #[serde(default)]
+    pub is_trial: bool,
+    #[serde(default)]
+    pub files: FileState,
+    /// Why the run has failed, is paused or is waiting, or before which steps a trial stopped.
     pub reason: Option<String>,
     /// What has made the run fail or pause, with secrets redacted. `None` if a person has paused
     /// it.
@@ -299,6 +306,37 @@ pub enum RunState {
     /// A step has failed and nothing else can continue. Resuming the run tries that step again.
     Failed,
     Cancelled,
+}
+
+/// Whether a run's writes are in the plan's folder.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "snake_case")]
+#[schemars(rename = "RunFileState")]
+pub enum FileState {
+    /// The run is a trial that was never applied.
+    Held,
+    /// An apply is in progress, or was interrupted.
+    PartlyApplied,
+    #[default]
+    Written,
+    /// An undo is in progress, was interrupted, or has refused a file.
+    PartlyUndone,
+    Undone,
+}
+
+/// Response of `POST /v1/runs/{id}/apply` and `POST /v1/runs/{id}/undo`.
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
+pub struct FolderUpdate {
+    pub run: RunRow,
+    pub folder: PathBuf,
+    /// The files that this request has written or restored, relative to `folder`.
+    pub written: Vec<String>,
+    /// The files that the run had created, and that this undo has removed.
+    pub removed: Vec<String>,
+    /// One message for each file that this undo has left as it is, such as an edited one.
+    pub refused: Vec<String>,
+    /// The run's calls of agents, tools and events, which no undo can take back.
+    pub effects: Vec<String>,
 }
 
 /// A run with the progress of its steps.

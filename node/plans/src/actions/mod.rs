@@ -15,7 +15,7 @@ pub(crate) mod task;
 use std::collections::BTreeSet;
 
 use mesh30k_ledger::types::Hash;
-use mesh30k_plans_core::action::{Action, Hazard};
+use mesh30k_plans_core::action::Action;
 use mesh30k_plans_core::interpreter::Call;
 use mesh30k_plans_core::value::{Fields, Value};
 use mesh30k_types::agent_name::AgentName;
@@ -67,10 +67,13 @@ impl Kind {
     }
 }
 
-/// Returns whether a call must not be repeated after an interruption. A native job starts in a
-/// fresh directory and has no network, so it may be.
-pub(crate) fn is_at_most_once(action: &Action) -> bool {
-    action.hazard == Hazard::High && Kind::of(action) != Some(Kind::Native)
+/// Returns whether a trial makes the calls of an action. Even a read-only tool may reach the
+/// network.
+pub(crate) fn runs_in_trial(action: &Action) -> bool {
+    !matches!(
+        Kind::of(action),
+        None | Some(Kind::Agent | Kind::Tool | Kind::Event)
+    )
 }
 
 /// Returns the key under which a later run may reuse a program's result. Other calls have none.

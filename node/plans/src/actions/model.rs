@@ -227,7 +227,11 @@ fn council_result(text: &str, sources: &Sources) -> Value {
     ])
 }
 
-fn body(services: &Services, arguments: &Fields, purpose: Option<Purpose>) -> Result<RequestBody, Failure> {
+fn body(
+    services: &Services,
+    arguments: &Fields,
+    purpose: Option<Purpose>,
+) -> Result<RequestBody, Failure> {
     let mut messages = Vec::new();
     if let Some(system) = arguments.get("system") {
         messages.push(json!({ "role": "system", "content": &*system.to_text(services)? }));

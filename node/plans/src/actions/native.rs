@@ -81,8 +81,8 @@ pub(crate) async fn environment(
 
 #[cfg(test)]
 mod tests {
+    use super::super::reuse_key;
     use super::super::tests::call;
-    use super::super::{is_at_most_once, reuse_key};
     use super::*;
 
     #[test]
@@ -105,6 +105,6 @@ mod tests {
         };
         assert_eq!(program(&call.arguments, BTreeMap::new()), expected);
         assert_eq!(reuse_key(&call), None);
-        assert!(!is_at_most_once(&call.action));
+        assert!(!call.action.is_irreversible());
     }
 }

@@ -71,7 +71,7 @@ impl Output {
     }
 
     /// Stores the next `size` bytes of a reader.
-    pub(super) fn file(
+    pub(crate) fn file(
         &mut self,
         services: &Services,
         bytes: impl Read,

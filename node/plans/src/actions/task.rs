@@ -22,7 +22,7 @@ use mesh30k_types::job::{Limits, Mount};
 use mesh30k_types::output::{Exit, Omission, OutputIndex};
 use serde_json::json;
 
-use super::{Arguments as _, Kind, Output, StorageBudget, digest, is_at_most_once, native};
+use super::{Arguments as _, Kind, Output, StorageBudget, digest, native};
 use crate::services::Services;
 
 /// The arguments that may differ between the parts of one task.
@@ -388,7 +388,7 @@ fn options(
     }: &Call,
 ) -> Result<TaskOptions, Failure> {
     let me = services.mesh.me();
-    let at_most_once = is_at_most_once(action);
+    let at_most_once = action.is_irreversible();
     if action.tool.is_some() {
         return Ok(TaskOptions {
             hosts: vec![me],

@@ -54,6 +54,7 @@ pub(super) fn log_event(run: Hash, event: &Event) {
             debug!(%state, code = ?failure.code, "the run changed its state");
         }
         Event::Changed(Status { state, .. }) => debug!(%state, "the run changed its state"),
+        Event::Files { state, .. } => debug!(?state, "the run's files changed their state"),
         Event::Restored => debug!("replaying the journal after a restart"),
     }
 }

@@ -21,7 +21,7 @@ use super::driver::Driver;
 use super::message::{Bill, Lane, Message, Report, Verdict};
 use super::task::Followed;
 use super::worker::Worker;
-use crate::actions::{Kind, Output, delivery_key, describe, is_at_most_once, reuse_key, task};
+use crate::actions::{Kind, Output, delivery_key, describe, reuse_key, runs_in_trial, task};
 
 /// Maximum number of calls in one task. One journal record lists them all.
 const CALLS_MAX: usize = 10_000;
@@ -37,6 +37,9 @@ impl Driver {
     pub(super) fn restore(&mut self) {
         for result in self.record.results() {
             self.worker.context.lease(result, &mut self.leases);
+        }
+        for (path, net) in Arc::clone(&self.record.changes).files() {
+            self.hold(path, net.after);
         }
         self.log("the node has restarted", Event::Restored);
         self.open.is_replaying = true;
@@ -85,8 +88,8 @@ impl Driver {
                     });
                     continue;
                 }
-                Intent::Write { path, files } => self.worker.inspect_write(&path, &files),
-                Intent::Request if calls.values().any(|call| is_at_most_once(&call.action)) => {
+                Intent::Write { path, files, .. } => self.worker.inspect_write(&path, &files),
+                Intent::Request if calls.values().any(|call| call.action.is_irreversible()) => {
                     Verdict::Unknown("the node restarted".to_owned())
                 }
                 Intent::Request => Verdict::Again,
@@ -211,6 +214,7 @@ impl Driver {
                 return;
             };
             let deadline = calls.first().and_then(|call| self.deadline(call));
+            let changes = (lane == Lane::Write).then(|| Arc::clone(&self.record.changes));
             self.spawn(lane, move |worker| async move {
                 worker
                     .back_off(calls.iter().map(|call| call.retry).max().unwrap_or(0))
@@ -220,7 +224,7 @@ impl Driver {
                 }
                 let Some(call) = calls.pop() else { return };
                 match lane {
-                    Lane::Write => worker.write(call).await,
+                    Lane::Write => worker.write(call, changes.unwrap_or_default()).await,
                     Lane::Request => worker.report(worker.request(call).await).await,
                     _ => worker.report(worker.compute(call).await).await,
                 }
@@ -254,7 +258,11 @@ impl Driver {
         for call in std::mem::take(&mut self.open.ready) {
             let kind = Kind::of(&call.action);
             let lane = Lane::of(&call.action);
-            if self.record.is_given_up(&call.id) {
+            if self.record.is_trial && !runs_in_trial(&call.action) {
+                tracing::debug!(parent: &run_span(self.id), call = call.id, "a trial stopped before a call");
+                let step = format!("{} ({})", call.step, call.action.name);
+                self.open.withheld.insert(step);
+            } else if self.record.is_given_up(&call.id) {
                 self.on_verdict(call, Verdict::Finished(Err(Failure::incomplete(GIVEN_UP))));
             } else if let Some(outcome) =
                 delivery_key(&call).and_then(|key| self.record.delivered_outcome(&call.id, key))
@@ -288,7 +296,7 @@ impl Driver {
             } else {
                 let key =
                     (lane == Lane::Task).then(|| (task::batch_key(&call), self.deadline(&call)));
-                let parts_max = if is_at_most_once(&call.action) {
+                let parts_max = if call.action.is_irreversible() {
                     EFFECTS_MAX
                 } else {
                     CALLS_MAX

@@ -1,7 +1,7 @@
 //! The loop that runs a plan: it journals what workers and clients report, and decides the run's
 //! state.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -12,6 +12,7 @@ use mesh30k_plans_core::api::{AnswerRequest, RunState};
 use mesh30k_plans_core::interpreter::{Call, Decision, Interpreter, Request};
 use mesh30k_plans_core::record::{Batch, Demand, Event, Intent, RunRecord, Status, Topic};
 use mesh30k_plans_core::redact::redact;
+use mesh30k_types::blob::BlobRef;
 use mesh30k_types::failure::Failure;
 use tokio::sync::{OwnedMutexGuard, mpsc, oneshot, watch};
 use tokio::time::sleep;
@@ -40,6 +41,8 @@ pub(super) struct Driver {
     pub(super) record: RunRecord,
     pub(super) interpreter: Interpreter,
     pub(super) leases: Vec<Lease>,
+    /// The latest content of each file that a trial holds back.
+    held: BTreeMap<String, Lease>,
     pub(super) open: Open,
     pub(super) view: watch::Sender<View>,
     /// Cancelled by the owner.
@@ -76,6 +79,8 @@ pub(super) struct Open {
     pub(super) asked: BTreeMap<String, Request>,
     /// The failures that wait for `resume`, by id.
     pub(super) failures: BTreeMap<String, Failure>,
+    /// The steps whose calls a trial does not make, each with its action.
+    pub(super) withheld: BTreeSet<String>,
 }
 
 impl Driver {
@@ -115,6 +120,7 @@ impl Driver {
             id,
             record,
             leases: plan.leases,
+            held: BTreeMap::new(),
             open: Open::default(),
             view,
             cancel,
@@ -186,6 +192,16 @@ impl Driver {
             Event::Paused,
         );
         self.journal.adopt_epoch();
+    }
+
+    /// Keeps the content of a file in the blob store, if the run is a trial.
+    pub(super) fn hold(&mut self, path: &str, content: BlobRef) {
+        // A missing blob fails the append or the apply that needs it.
+        if self.record.is_trial
+            && let Ok(lease) = self.worker.context.services.lease(content)
+        {
+            self.held.insert(path.to_owned(), lease);
+        }
     }
 
     /// Hides secrets, and the answers that a person has typed in this run.
@@ -385,6 +401,11 @@ impl Driver {
                 unfunded = unfunded.saturating_sub(1);
                 text = format!("task {} for {text}", id.short());
             }
+            if let Intent::Write { files, .. } = &intent {
+                for file in files {
+                    self.hold(&file.path, file.after);
+                }
+            }
             let reserved = if limit.is_zero() {
                 String::new()
             } else {
@@ -461,7 +482,7 @@ impl Driver {
         Some(Status::stopped(RunState::Paused, failure.clone()))
     }
 
-    /// Returns the status if all remaining work waits for the owner.
+    /// Returns the status if all remaining work waits for the owner, or is not part of a trial.
     fn stalled(&self) -> Option<Status> {
         let open = &self.open;
         if open.workers() > open.admissions.len() || !open.ready.is_empty() {
@@ -477,11 +498,19 @@ impl Driver {
             let reason = format!("step {} asks: {}", inquiry.step, inquiry.text);
             return Some(Status::of(RunState::Waiting).because(reason));
         }
-        let (id, failure) = open.failures.first_key_value()?;
-        Some(
-            Status::stopped(RunState::Failed, failure.clone())
-                .because(format!("step {id}: {failure}")),
-        )
+        if let Some((id, failure)) = open.failures.first_key_value() {
+            let reason = format!("step {id}: {failure}");
+            return Some(Status::stopped(RunState::Failed, failure.clone()).because(reason));
+        }
+        if open.withheld.is_empty() {
+            return None;
+        }
+
+        let steps: Vec<_> = open.withheld.iter().map(String::as_str).collect();
+        Some(Status::of(RunState::Done).because(format!(
+            "the trial stopped before these steps, which only a real run performs: {}",
+            steps.join(", ")
+        )))
     }
 
     fn shortage(&self, admission: &Admission) -> String {

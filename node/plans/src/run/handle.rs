@@ -27,11 +27,11 @@ const PAGE_ENTRIES_MAX: usize = 1_000;
 /// A run of a plan. Clones refer to the same run, and dropping them does not affect it.
 #[derive(Clone)]
 pub struct Run {
-    id: Hash,
-    context: Arc<Context>,
-    view: watch::Sender<View>,
+    pub(super) id: Hash,
+    pub(super) context: Arc<Context>,
+    pub(super) view: watch::Sender<View>,
     /// Closed once the run has no driver.
-    driver: mpsc::Sender<Message>,
+    pub(super) driver: mpsc::Sender<Message>,
     pub(super) cancel: CancellationToken,
     revocation: CancellationToken,
     /// Where the last page of the audit log ended, so that following the log does not read it
@@ -239,7 +239,7 @@ impl Run {
         Ok(entries)
     }
 
-    fn stored(&self) -> StoredRun {
+    pub(super) fn stored(&self) -> StoredRun {
         self.context.stored(self.id)
     }
 }

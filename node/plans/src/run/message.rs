@@ -10,7 +10,7 @@ use mesh30k_plans_core::record::{Demand, Intent};
 use mesh30k_types::failure::Failure;
 use tokio::sync::oneshot;
 
-use crate::actions::{Kind, Output, describe, is_at_most_once};
+use crate::actions::{Kind, Output, describe};
 use crate::error::PlanError;
 
 pub(super) enum Message {
@@ -119,7 +119,7 @@ impl Admission {
         let calls = &self.calls;
         let listed = if calls
             .first()
-            .is_some_and(|call| is_at_most_once(&call.action))
+            .is_some_and(|call| call.action.is_irreversible())
         {
             calls.len()
         } else {

@@ -12,8 +12,9 @@
 //!                  journal, view v    | commands
 //!                                  Run
 //! ```
-//! The driver is the only writer of the journal. It handles all waiting messages in one turn, which
-//! ends with at most one `fsync` (group commit). It replies to workers and clients only after that.
+//! The driver is the only writer of the journal until the run has ended. It handles all waiting
+//! messages in one turn, which ends with at most one `fsync` (group commit). It replies to workers
+//! and clients only after that.
 //!
 //! # Invariants
 //! - A worker pays or causes an effect only after its batch is in the journal and has a
@@ -22,8 +23,10 @@
 //!   ends.
 //! - An effect whose outcome is unknown becomes a question.
 //! - Only the owner can repeat an event on which agents may have acted.
+//! - A trial changes nothing in the plan's folder, and calls no agent, tool or event.
 
 mod cache;
+mod changes;
 mod context;
 mod debug_log;
 mod dispatch;

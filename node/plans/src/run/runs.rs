@@ -7,7 +7,7 @@ use std::os::unix::fs::DirBuilderExt as _;
 use std::sync::Arc;
 
 use mesh30k_ledger::types::{Hash, Uftns};
-use mesh30k_plans_core::api::{RunRow, RunState};
+use mesh30k_plans_core::api::{FileState, RunRow, RunState};
 use mesh30k_plans_core::program::Program;
 use mesh30k_plans_core::record::{Event, PastEffects, RunRecord, Status};
 use mesh30k_runtime::clock::monotonic;
@@ -167,6 +167,10 @@ impl Runs {
             .get(&id)
             .map(Run::row)
             .ok_or_else(|| Failure::not_found("this node does not have it"))?;
+        if run.files == FileState::Held {
+            return Ok(Vec::new());
+        }
+
         let stored = self.context.stored(id);
         let (definition, _) = load_definition(&stored)?;
         let mut past = PastEffects::default();
@@ -189,8 +193,10 @@ impl Runs {
         let definition = Hash::of(json.get().as_bytes());
         self.context.sync(&plan.leases).map_err(io::Error::other)?;
         let journal = RunJournal::create(self.context.stored(id), json);
+        let is_trial = plan.definition.is_trial;
+        let kind = if is_trial { "a trial of " } else { "" };
         let mut text = format!(
-            "started plan {} ({}) with a budget of {budget}: {why}",
+            "started {kind}plan {} ({}) with a budget of {budget}: {why}",
             plan.definition.name, plan.definition.hash
         );
         for (name, value) in &plan.definition.arguments {
@@ -209,6 +215,7 @@ impl Runs {
                 definition,
                 budget,
                 sequence,
+                is_trial,
             },
         );
         driver.commit();
@@ -408,7 +415,7 @@ const fn must_pause_at_once(record: &RunRecord) -> bool {
 }
 
 /// Returns a run's stored plan and the hash of its JSON.
-fn load_definition(run: &StoredRun) -> Result<(Definition, Hash), Failure> {
+pub(super) fn load_definition(run: &StoredRun) -> Result<(Definition, Hash), Failure> {
     let json = run
         .load::<Box<RawValue>>(Item::Plan)
         .map_err(|error| Failure::internal(error.to_string()))?;
@@ -452,6 +459,7 @@ mod tests {
             inputs: BTreeMap::new(),
             schedule: None,
             arguments: BTreeMap::from([("count".to_owned(), Value::Number(0.1))]),
+            is_trial: false,
         };
         let json = to_raw_value(&definition).unwrap();
         let expected = (definition, Hash::of(json.get().as_bytes()));

@@ -21,7 +21,7 @@ use tokio::time::sleep;
 use super::context::Context;
 use super::message::{Bill, Report, Verdict};
 use super::worker::{POLL, Worker};
-use crate::actions::{StorageBudget, is_at_most_once, native, reuse_key, task};
+use crate::actions::{StorageBudget, native, reuse_key, task};
 use crate::services::{blocking, now};
 
 /// Looking for new results takes time for each part, so a large task waits this long per part
@@ -49,7 +49,7 @@ impl Worker {
             let Some((calls, mut spec, _inputs)) = self.prepare(calls, deadline).await else {
                 return;
             };
-            if let Err(verdict) = self.resolve_environment(&mut spec, &calls).await {
+            if let Err(verdict) = self.complete_native(&mut spec, &calls).await {
                 return self.report(Report::of(calls, &verdict, None)).await;
             }
             let is_local = spec.options.hosts == [self.context.services.mesh.me()];
@@ -200,15 +200,12 @@ impl Worker {
         None
     }
 
-    /// Adds its environment to a native task. The error is the verdict for its calls.
-    async fn resolve_environment(
-        &self,
-        spec: &mut TaskSpec,
-        calls: &[Call],
-    ) -> Result<(), Verdict> {
+    /// Adds its environment to a native task, and for a trial the need for confinement. The error is the verdict for its calls.
+    async fn complete_native(&self, spec: &mut TaskSpec, calls: &[Call]) -> Result<(), Verdict> {
         let Program::Native(program) = &mut spec.program else {
             return Ok(());
         };
+        program.needs_confinement = self.definition.is_trial;
         let Some(first) = calls.first() else {
             return Ok(());
         };
@@ -453,5 +450,5 @@ fn unfinished(
 }
 
 fn is_effect(call: &Call) -> bool {
-    is_at_most_once(&call.action)
+    call.action.is_irreversible()
 }

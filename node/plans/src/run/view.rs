@@ -78,6 +78,8 @@ impl View {
             plan,
             name: name.to_owned(),
             state: record.status.state,
+            is_trial: record.is_trial,
+            files: record.files,
             reason: record.status.reason.clone(),
             failure: record.status.failure.clone(),
             started: record.started,
@@ -210,6 +212,7 @@ mod tests {
                     definition: Hash::ZERO,
                     budget: Uftns::ZERO,
                     sequence,
+                    is_trial: false,
                 },
             );
             View::new(Hash::ZERO, (Hash::ZERO, "report"), &record, at)

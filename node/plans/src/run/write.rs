@@ -1,6 +1,8 @@
 //! `file.write`. The journal has each file's hash before and after the write, so recovery can tell
-//! whether it happened.
+//! whether it happened. A trial stores the new content as a blob instead, so its write is complete
+//! once it is in the journal.
 
+use std::collections::BTreeSet;
 use std::fs::File;
 use std::io::Read;
 use std::path::Path;
@@ -8,12 +10,13 @@ use std::sync::Arc;
 
 use mesh30k_blobs::Lease;
 use mesh30k_files::project::ProjectCheck;
-use mesh30k_ledger::types::{Hash, Uftns};
+use mesh30k_ledger::types::Uftns;
 use mesh30k_plans_core::expression::Expression;
 use mesh30k_plans_core::interpreter::Call;
 use mesh30k_plans_core::program::Body;
-use mesh30k_plans_core::record::{Demand, FileChange, Intent};
+use mesh30k_plans_core::record::{Changes, Demand, FileChange, Intent};
 use mesh30k_plans_core::value::Value;
+use mesh30k_types::blob::BlobRef;
 use mesh30k_types::failure::Failure;
 use mesh30k_types::output::PathSample;
 use mesh30k_types::result_names::safe_path;
@@ -21,7 +24,7 @@ use mesh30k_types::result_names::safe_path;
 use super::message::{Bill, Report, Verdict};
 use super::worker::Worker;
 use crate::actions::Output;
-use crate::folder::{self, Folder};
+use crate::folder::{self, Folder, content_of};
 use crate::services::blocking;
 
 /// A write that has not been applied yet.
@@ -29,18 +32,26 @@ struct Write {
     folder: Folder,
     path: String,
     is_append: bool,
-    files: Vec<FileChange>,
-    /// The bytes for each of `files`.
-    contents: Vec<Lease>,
+    files: Vec<PlannedFile>,
+    /// The directories that it creates.
+    directories: BTreeSet<String>,
+}
+
+struct PlannedFile {
+    change: FileChange,
+    /// The bytes to write or to append. In a trial, the whole new content.
+    content: Lease,
+    /// The content of which an undo needs a copy.
+    original: Option<BlobRef>,
 }
 
 impl Worker {
-    /// Writes files and reports the outcome.
-    pub(super) async fn write(&self, call: Call) {
+    /// Writes files and reports the outcome. `changes` has the run's earlier writes.
+    pub(super) async fn write(&self, call: Call, changes: Arc<Changes>) {
         let _turn = self.context.writing.lock().await;
         let worker = self.clone();
         let planned = call.clone();
-        let write = match blocking(move || worker.plan_write(&planned)).await {
+        let write = match blocking(move || worker.plan_write(&planned, &changes)).await {
             Ok(write) => write,
             Err(failure) => {
                 return self
@@ -48,9 +59,11 @@ impl Worker {
                     .await;
             }
         };
+        let files: Vec<_> = write.files.iter().map(|it| it.change.clone()).collect();
         let intent = Intent::Write {
             path: write.path.clone(),
-            files: write.files.clone(),
+            files: files.clone(),
+            directories: write.directories.clone(),
         };
         let Some((batch, _)) = self
             .open(
@@ -66,7 +79,7 @@ impl Worker {
         let verdict = blocking(move || match worker.apply(&write) {
             Ok(()) => written(&write.path),
             // The error may have come after the rename, and a retry must not append again.
-            Err(failure) => match worker.inspect_write(&write.path, &write.files) {
+            Err(failure) => match worker.inspect_write(&write.path, &files) {
                 Verdict::Again => Verdict::Finished(Err(failure)),
                 verdict => verdict,
             },
@@ -77,6 +90,10 @@ impl Worker {
 
     /// Finds out whether an interrupted write has happened. Blocks.
     pub(super) fn inspect_write(&self, path: &str, files: &[FileChange]) -> Verdict {
+        if self.definition.is_trial {
+            return written(path);
+        }
+
         let inspect = || {
             let folder = Folder::open(&self.context.services, &self.definition.folder)?;
             let mut is_complete = true;
@@ -86,7 +103,7 @@ impl Worker {
                 after,
             } in files
             {
-                let found = folder.read(path)?.map(hash).transpose()?;
+                let found = folder.content(path)?;
                 if found != *before && found != Some(*after) {
                     return Err(Failure::incomplete(format!(
                         "{path} has neither its old nor its new content"
@@ -105,7 +122,7 @@ impl Worker {
         inspect().unwrap_or_else(|failure| Verdict::Unknown(failure.to_string()))
     }
 
-    fn plan_write(&self, call: &Call) -> Result<Write, Failure> {
+    fn plan_write(&self, call: &Call, changes: &Changes) -> Result<Write, Failure> {
         let arguments = &call.arguments;
         let services = &self.context.services;
         let path = arguments
@@ -148,23 +165,67 @@ impl Worker {
             path,
             is_append,
             files: Vec::new(),
-            contents,
+            directories: BTreeSet::new(),
         };
-        for (path, content) in paths.into_iter().zip(&write.contents) {
+        for (path, content) in paths.into_iter().zip(contents) {
             write.folder.check_writable(&path)?;
-            let before = write.folder.read(&path)?.map(hash).transpose()?;
-            let after = if is_append {
-                hash(write.new_content(&path, content)?)?
+            let file = if self.definition.is_trial {
+                self.plan_held_file(&write, changes, path, content)?
             } else {
-                content.blob().hash
+                let missing = write.folder.missing_directories(&path)?;
+                write.directories.extend(missing);
+                write.plan_file(changes, path, content)?
             };
-            write.files.push(FileChange {
-                path,
-                before,
-                after,
-            });
+            write.files.push(file);
+        }
+
+        if self.definition.is_trial {
+            let contents: Vec<_> = write.files.iter().map(|it| it.content.clone()).collect();
+            self.context.sync(&contents)?;
         }
         Ok(write)
+    }
+
+    /// Plans a trial's write as if the earlier ones were in the folder.
+    fn plan_held_file(
+        &self,
+        write: &Write,
+        changes: &Changes,
+        path: String,
+        mut content: Lease,
+    ) -> Result<PlannedFile, Failure> {
+        if let Some(other) = changes.obstacle(&path) {
+            return Err(Failure::invalid(format!(
+                "cannot write both {other:?} and {path:?}, because a file is not a directory"
+            )));
+        }
+
+        let services = &self.context.services;
+        let (before, old) = match changes.files().get(&path) {
+            Some(held) => {
+                let file = File::open(services.lease(held.after)?.path())?;
+                (Some(held.after), Some(file))
+            }
+            None => (write.folder.content(&path)?, write.folder.read(&path)?),
+        };
+        if write.is_append
+            && let Some((before, old)) = before.zip(old)
+        {
+            let joined = old.take(before.size).chain(File::open(content.path())?);
+            let mut stored = Output::default();
+            let blob = stored.file(services, joined, before.size + content.blob().size)?;
+            content = services.lease(blob)?;
+        }
+
+        Ok(PlannedFile {
+            change: FileChange {
+                path,
+                before,
+                after: content.blob(),
+            },
+            content,
+            original: None,
+        })
     }
 
     /// Returns the part of a call's path that its approver has seen: all of a constant path, or the
@@ -187,27 +248,52 @@ impl Worker {
     }
 
     fn apply(&self, write: &Write) -> Result<(), Failure> {
-        for (file, content) in write
-            .files
-            .iter()
-            .zip(&write.contents)
-            .filter(|(it, _)| it.before != Some(it.after))
-        {
+        if self.definition.is_trial {
+            return Ok(());
+        }
+
+        for file in &write.files {
+            let change = &file.change;
+            if change.before == Some(change.after) {
+                continue;
+            }
             if self.stop.is_cancelled() {
                 return Err(Failure::incomplete("the run has ended"));
             }
-            if file.before.is_some() && !write.is_append {
-                write.folder.keep(&file.path, &self.run.short())?;
-            }
+            let mut content = write.new_content(&change.path, &file.content)?;
             write
                 .folder
-                .replace(&file.path, &mut write.new_content(&file.path, content)?)?;
+                .change(self.run, change, file.original, &mut content)?;
         }
         Ok(())
     }
 }
 
 impl Write {
+    fn plan_file(
+        &self,
+        changes: &Changes,
+        path: String,
+        content: Lease,
+    ) -> Result<PlannedFile, Failure> {
+        let before = self.folder.content(&path)?;
+        let after = if self.is_append {
+            content_of(self.new_content(&path, &content)?)?
+        } else {
+            content.blob()
+        };
+        let change = FileChange {
+            path,
+            before,
+            after,
+        };
+        Ok(PlannedFile {
+            original: changes.original(&change).filter(|_| !self.is_append),
+            change,
+            content,
+        })
+    }
+
     fn new_content(&self, path: &str, content: &Lease) -> Result<Box<dyn Read>, Failure> {
         let added = File::open(content.path())?;
         let old = if self.is_append {
@@ -258,15 +344,6 @@ fn written(path: &str) -> Verdict {
         value: Value::Text(Arc::from(path)),
         ..Output::default()
     }))
-}
-
-fn hash(content: impl Read) -> Result<Hash, Failure> {
-    Ok(Hash(
-        *blake3::Hasher::new()
-            .update_reader(content)?
-            .finalize()
-            .as_bytes(),
-    ))
 }
 
 #[cfg(test)]

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use mesh30k_ledger::types::{Hash, TimeMs};
-use mesh30k_plans_core::api::{ResumeRequest, RunRow, RunState};
+use mesh30k_plans_core::api::{ResumeRequest, RunRow, RunState, StartRequest};
 use mesh30k_plans_core::compile;
 use mesh30k_plans_core::schedule::{Due, run_id};
 use mesh30k_runtime::clock::monotonic;
@@ -90,13 +90,16 @@ impl Plans {
 
     async fn handle(&self, record: &Record, due: Due) {
         let plan = record.definition.hash;
-        let arguments = record.scheduled_arguments.clone();
+        let request = StartRequest {
+            arguments: record.scheduled_arguments.clone(),
+            is_trial: false,
+        };
         let activator = record.activator.unwrap_or(Caller::Login);
         let (tick, problem) = match due {
             Due::Skip(tick) => (tick, Some("an earlier run had not ended".to_owned())),
             Due::Outdated(tick) => (tick, Some(OUTDATED_REASON.to_owned())),
             Due::Start(tick) => match self
-                .start_run(plan, run_id(plan, tick), arguments, activator)
+                .start_run(plan, run_id(plan, tick), request, activator)
                 .await
             {
                 // The tick stays due, so a later poll tries again.

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use mesh30k_ledger::types::{Hash, Uftns};
-use mesh30k_plans_core::api::{RunRow, StartAnswer, StartRequest};
+use mesh30k_plans_core::api::{FolderUpdate, RunRow, StartAnswer, StartRequest};
 use mesh30k_plans_core::parameter::bind;
 use mesh30k_plans_core::program::Program;
 use mesh30k_plans_core::schedule::{Schedule, Timetable};
@@ -21,6 +21,7 @@ use crate::catalog::actions;
 use crate::error::PlanError;
 use crate::folder::Folder;
 use crate::prepared::{Definition, Prepared};
+use crate::run::Run;
 use crate::services::now;
 
 /// The right to start one run.
@@ -32,6 +33,7 @@ pub(super) struct Permission {
 
 impl Plans {
     /// Starts a run, or activates the plan's schedule in place of that of an earlier version.
+    /// A trial always starts at once.
     ///
     /// # Errors
     /// Fails unless an approval or the policy covers the plan, its inputs and actions are
@@ -43,10 +45,9 @@ impl Plans {
         request: StartRequest,
         caller: Caller,
     ) -> Result<StartAnswer, PlanError> {
-        let StartRequest { arguments } = request;
         // A run has the owner's rights, and an argument may choose a command or be sent to the
         // owner's agents.
-        if !caller.has_owner_rights() && !arguments.is_empty() {
+        if !caller.has_owner_rights() && !request.arguments.is_empty() {
             let refusal = "a dashboard login cannot set arguments; use \
                 `mesh30k plan run HASH --arg NAME=VALUE`";
             return Err(PlanError::Forbidden(refusal.into()));
@@ -54,11 +55,11 @@ impl Plans {
         let record = self.blocking(move |shared| shared.store.find(&id)).await?;
         let hash = record.definition.hash;
         let schedule = record.definition.schedule.clone();
-        let Some(schedule) = schedule else {
+        let Some(schedule) = schedule.filter(|_| !request.is_trial) else {
             let mut id = Hash([0; 32]);
             getrandom::fill(&mut id.0)
                 .map_err(|error| PlanError::Unavailable(format!("no random id: {error}")))?;
-            let run = Some(self.start_run(hash, id, arguments, caller).await?);
+            let run = Some(self.start_run(hash, id, request, caller).await?);
             return Ok(StartAnswer {
                 plan: self.blocking(move |shared| shared.row(&record)).await,
                 run,
@@ -67,7 +68,7 @@ impl Plans {
         // A login may start a schedule again, but that must not replace the owner's arguments with
         // the defaults.
         let arguments = if caller.has_owner_rights() {
-            arguments
+            request.arguments
         } else {
             record.scheduled_arguments.clone()
         };
@@ -90,16 +91,34 @@ impl Plans {
         .await
     }
 
+    /// Writes the files that a trial has held back. It makes no call.
+    ///
+    /// # Errors
+    /// Writes nothing unless the trial is done, its plan is not revoked, its bytes are still
+    /// stored, and none of the files was edited since. After a failed write, the trial is partly
+    /// applied.
+    pub async fn apply(&self, run: &Run, caller: Caller) -> Result<FolderUpdate, PlanError> {
+        let plan = run.row().plan;
+        self.blocking(move |shared| shared.check_not_revoked(plan, caller))
+            .await?;
+        run.apply().await
+    }
+
     pub(super) async fn start_run(
         &self,
         hash: Hash,
         id: Hash,
-        arguments: BTreeMap<String, String>,
+        request: StartRequest,
         caller: Caller,
     ) -> Result<RunRow, PlanError> {
+        let StartRequest {
+            arguments,
+            is_trial,
+        } = request;
         let slot = self.slot(Caller::Owner).await?;
         let admitted = self.blocking(move |shared| (shared.admit(hash, &arguments), drop(slot)).0);
-        let plan = admitted.await?;
+        let mut plan = admitted.await?;
+        Arc::make_mut(&mut plan.definition).is_trial = is_trial;
         let _approvals = self.0.approvals.lock().await;
         self.blocking(move |shared| shared.store.get(hash)?.check_caller(caller))
             .await?;

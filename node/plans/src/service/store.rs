@@ -527,6 +527,7 @@ mod tests {
                 inputs: BTreeMap::new(),
                 schedule: None,
                 arguments: BTreeMap::new(),
+                is_trial: false,
             },
             by_path: BTreeSet::new(),
             hazard: Hazard::None,

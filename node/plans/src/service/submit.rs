@@ -322,6 +322,7 @@ impl Shared {
             inputs,
             schedule,
             arguments,
+            is_trial: false,
         };
         definition.hash = hash_of(&definition, &by_path);
         let record = Record {
@@ -380,6 +381,7 @@ pub(super) fn hash_of(definition: &Definition, by_path: &BTreeSet<String>) -> Ha
         inputs,
         schedule,
         arguments: _,
+        is_trial: _,
     } = definition;
     let actions: Vec<_> = actions
         .iter()

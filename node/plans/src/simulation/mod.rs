@@ -47,6 +47,7 @@ use self::market::Market;
 use self::report::Report;
 use self::sandbox::Sampler;
 use self::writes::Writes;
+pub(crate) use self::writes::{diff, text_of};
 use crate::actions::{Kind, StorageBudget, files};
 use crate::prepared::Prepared;
 use crate::services::{Services, blocking};

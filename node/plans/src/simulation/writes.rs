@@ -225,7 +225,7 @@ impl Writes {
 type File<'a> = (&'a str, Option<&'a Value>);
 
 /// Returns `None` for content that is too large or is not text.
-fn text_of(content: impl Read) -> Option<String> {
+pub(crate) fn text_of(content: impl Read) -> Option<String> {
     let mut text = String::new();
     let bytes = content
         .take(TEXT_BYTES_MAX + 1)
@@ -249,7 +249,7 @@ pub(super) fn overlaps(path: &str, input: &str) -> bool {
 }
 
 /// Returns a unified diff. `old_path` is `None` for a new file.
-pub(super) fn diff(old_path: Option<&str>, path: &str, old: &str, new: &str) -> String {
+pub(crate) fn diff(old_path: Option<&str>, path: &str, old: &str, new: &str) -> String {
     let changes = TextDiff::configure()
         .timeout(DIFF_TIMEOUT)
         .diff_lines(old, new);

@@ -20,7 +20,9 @@ const SCRIPT: [&[&str]; 7] = [
         r#"{"step1":{"colstats":{"from":"flights.csv","group_by":"origin","of":"delay","statistic":"mean"}}}"#,
     ],
     &["I would use upper.", FAILS, SAVES],
-    &[r#"{"step1":{"native.run":{"command":"sort","args":["-r","-o","sorted.txt","notes.txt"],"output":"sorted.txt"}}}"#],
+    &[
+        r#"{"step1":{"native.run":{"command":"sort","args":["-r","-o","sorted.txt","notes.txt"],"output":"sorted.txt"}}}"#,
+    ],
     &[
         r#"{"step1":{"upper":{"from":"notes.txt"}},"approved":true}"#,
         r#"{"step1":{"plan.approve":{"budget":1000}}}"#,

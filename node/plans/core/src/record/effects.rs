@@ -1,5 +1,5 @@
-//! Finds the effects of an earlier run, so that the simulation of a plan that replaces it can warn
-//! about them.
+//! Finds the effects of an earlier run, so that an undo and the simulation of a plan that replaces
+//! it can warn about them.
 
 use std::collections::BTreeMap;
 
@@ -47,6 +47,18 @@ impl PastEffects {
         }
     }
 
+    /// Describes each step of the run's `program` that has called an agent, a tool or an event.
+    pub fn irreversible(&self, program: &Program) -> Vec<String> {
+        let steps = program.all_steps().into_iter();
+        steps
+            .filter_map(|step| {
+                let action = step.action().filter(|action| action.is_irreversible())?;
+                let calls = self.steps.get(&step.path)?;
+                Some(format!("the run {}", describe(step, action, calls)))
+            })
+            .collect()
+    }
+
     /// Returns a warning for each step of `old` that may have had an effect, with the steps of
     /// `new` that may repeat it. A call that has failed counts too, because it may have failed
     /// halfway.
@@ -63,7 +75,7 @@ impl PastEffects {
             let Some(calls) = self.steps.get(&step.path) else {
                 continue;
             };
-            let effect = describe(step, action, calls);
+            let effect = format!("the replaced run {}", describe(step, action, calls));
             let mut repeats = new_steps.iter().filter(|other| may_repeat(other, step));
             let named: Vec<_> = repeats
                 .by_ref()
@@ -103,7 +115,7 @@ fn describe(step: &Step, action: &Action, calls: &BTreeMap<String, bool>) -> Str
         None => action.name.clone(),
     };
     format!(
-        "the replaced run {verb} its step {} ({what}; {succeeded} of {} calls succeeded)",
+        "{verb} its step {} ({what}; {succeeded} of {} calls succeeded)",
         step.path,
         calls.len()
     )
@@ -135,7 +147,7 @@ fn target(step: &Step) -> Option<&str> {
 }
 
 /// Turns the call `a#2/b[0]~1` into the path `a/b`.
-fn step_of(call: &str) -> String {
+pub(super) fn step_of(call: &str) -> String {
     let names: Vec<_> = call
         .split('/')
         .filter_map(|segment| segment.split(['#', '[', '~']).next())

@@ -1,10 +1,13 @@
 //! The events in a run's journal.
 
+use std::collections::BTreeSet;
+
 use mesh30k_ledger::types::{Hash, Uftns};
+use mesh30k_types::blob::BlobRef;
 use mesh30k_types::failure::Failure;
 use serde::{Deserialize, Serialize};
 
-use crate::api::{ModelSource, Question, RunState};
+use crate::api::{FileState, ModelSource, Question, RunState};
 use crate::value::Value;
 
 /// Something that has happened in a run. Calls and failures are named by the interpreter's ids.
@@ -17,6 +20,7 @@ pub enum Event {
         budget: Uftns,
         /// Orders the runs of a node, whatever its clock says.
         sequence: u64,
+        is_trial: bool,
     },
     /// The batch may start once this event is on disk.
     Opened {
@@ -61,6 +65,11 @@ pub enum Event {
     Changed(Status),
     /// The node has restarted.
     Restored,
+    /// An apply or an undo starts or ends. An apply is about to create `directories`.
+    Files {
+        state: FileState,
+        directories: BTreeSet<String>,
+    },
 }
 
 /// The state of a run and its cause. See [`RunRow`](crate::api::RunRow) for the fields.
@@ -88,10 +97,12 @@ pub enum Intent {
     Task,
     /// A request to a model or an event. A restart loses its outcome.
     Request,
-    /// A write to `path` in the plan's folder.
+    /// A write to `path` in the plan's folder. A trial only stores the new contents as blobs.
     Write {
         path: String,
         files: Vec<FileChange>,
+        /// The directories that the write creates.
+        directories: BTreeSet<String>,
     },
 }
 
@@ -99,9 +110,9 @@ pub enum Intent {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct FileChange {
     pub path: String,
-    /// The hash of the old content, or `None` if the file does not exist.
-    pub before: Option<Hash>,
-    pub after: Hash,
+    /// The old content, or `None` if the file does not exist.
+    pub before: Option<BlobRef>,
+    pub after: BlobRef,
 }
 
 /// A question, and what its answer decides.

@@ -16,20 +16,24 @@
 //! to finished.
 
 mod budget;
+mod changes;
 mod effects;
 mod event;
 #[cfg(test)]
 mod tests;
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 
 use mesh30k_ledger::types::{Hash, TimeMs};
 use mesh30k_types::failure::Failure;
 
 pub use self::budget::{Budget, Demand};
+pub use self::changes::{Changes, NetChange};
 pub use self::effects::PastEffects;
+use self::effects::step_of;
 pub use self::event::{Batch, Event, FileChange, Inquiry, Intent, Status, Topic};
-use crate::api::{ModelSource, RunState, StepModel};
+use crate::api::{FileState, ModelSource, RunState, StepModel};
 use crate::interpreter::Decision;
 use crate::value::Value;
 
@@ -59,6 +63,12 @@ pub struct RunRecord {
     pub calls_reused: u32,
     /// The first [`SHOWN_MAX`] files that were written.
     pub written: BTreeSet<String>,
+    pub is_trial: bool,
+    pub files: FileState,
+    /// Shared with the worker that plans the next write.
+    pub changes: Arc<Changes>,
+    /// The directories that the run's writes have created.
+    pub directories: BTreeSet<String>,
     /// The number of the last question.
     pub questions_asked: u64,
     /// The answers to `human.ask`, longest first. The audit log hides them.
@@ -117,6 +127,10 @@ impl Default for RunRecord {
             calls_done: 0,
             calls_reused: 0,
             written: BTreeSet::new(),
+            is_trial: false,
+            files: FileState::Written,
+            changes: Arc::default(),
+            directories: BTreeSet::new(),
             models: BTreeMap::new(),
             batches: BTreeMap::new(),
             running: BTreeMap::new(),
@@ -139,13 +153,21 @@ impl RunRecord {
     pub fn apply(&mut self, at: TimeMs, event: Event) {
         match event {
             Event::Started {
-                budget, sequence, ..
+                budget,
+                sequence,
+                is_trial,
+                ..
             } => {
+                self.is_trial = is_trial;
+                if is_trial {
+                    self.files = FileState::Held;
+                }
                 self.sequence = sequence;
                 self.started = at;
                 self.budget.total = budget;
             }
             Event::Opened { id, batch } => {
+                self.begin_write(&batch);
                 self.budget.reserved = self.budget.reserved.saturating_add(batch.limit);
                 self.running
                     .extend(batch.calls.iter().map(|call| (call.clone(), id)));
@@ -221,6 +243,7 @@ impl RunRecord {
                 }
             }
             Event::Restored => self.on_restored(),
+            Event::Files { state, directories } => self.on_files(state, directories),
         }
     }
 
@@ -328,6 +351,38 @@ impl RunRecord {
         }
     }
 
+    /// A write counts from its intent on, because a crash can hide that it has happened.
+    fn begin_write(&mut self, batch: &Batch) {
+        let Intent::Write {
+            files, directories, ..
+        } = &batch.intent
+        else {
+            return;
+        };
+
+        let step = step_of(batch.calls.first().map_or("", String::as_str));
+        for file in files {
+            Arc::make_mut(&mut self.changes).begin(&step, file);
+        }
+        self.directories.extend(directories.iter().cloned());
+    }
+
+    fn on_files(&mut self, state: FileState, directories: BTreeSet<String>) {
+        self.files = state;
+        self.directories.extend(directories);
+        match state {
+            FileState::Written => {
+                let paths = self.changes.files().keys();
+                self.written = paths.take(SHOWN_MAX).cloned().collect();
+            }
+            FileState::Undone => {
+                self.written.clear();
+                self.directories.clear();
+            }
+            FileState::Held | FileState::PartlyApplied | FileState::PartlyUndone => {}
+        }
+    }
+
     fn on_restored(&mut self) {
         for (call, batch) in &self.running {
             if let Some(opened) = self.opened.get(batch) {
@@ -347,9 +402,12 @@ impl RunRecord {
             .and_then(|id| self.batches.get(&id))
             .map(|batch| &batch.intent);
         if let (Some(Intent::Write { files, .. }), Ok(_)) = (intent, &outcome) {
-            let room = SHOWN_MAX.saturating_sub(self.written.len());
-            self.written
-                .extend(files.iter().take(room).map(|file| file.path.clone()));
+            for file in files {
+                Arc::make_mut(&mut self.changes).confirm(&file.path);
+                if !self.is_trial && self.written.len() < SHOWN_MAX {
+                    self.written.insert(file.path.clone());
+                }
+            }
         }
         self.calls_done = self.calls_done.saturating_add(outcome.is_ok().into());
         self.outcomes.insert(call, outcome);

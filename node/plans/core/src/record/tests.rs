@@ -52,7 +52,7 @@ proptest! {
     ) {
         let mut record = RunRecord::default();
         let needed = tasks.iter().flatten().sum::<u64>();
-        apply(&mut record, &Event::Started { definition: Hash::ZERO, budget: Uftns(total), sequence: 0 });
+        apply(&mut record, &Event::Started { definition: Hash::ZERO, budget: Uftns(total), sequence: 0, is_trial: false });
         let mut waiting: Vec<_> = tasks.into_iter().map(|prices| (prices, Demand::Share)).collect();
         let mut running = Vec::new();
         for turn in 0_usize.. {
@@ -311,4 +311,11 @@ fn replacement_is_warned_of_the_effects_that_were_started() {
         "the replaced run may have performed its step go (event.start; 0 of 1 calls succeeded)",
     ];
     assert_eq!(past.warnings(&old, &new), expected);
+
+    past.apply(&opened(Hash::ZERO, "save", Uftns::ZERO));
+    let irreversible = [
+        "the run already performed its step rounds/pay (agent.ask bank; 1 of 2 calls succeeded)",
+        "the run may have performed its step go (event.start; 0 of 1 calls succeeded)",
+    ];
+    assert_eq!(past.irreversible(&old), irreversible);
 }

@@ -19,7 +19,14 @@ pub const MODIFIERS: [&str; 8] = [
     "after",
 ];
 /// The arguments of `plan(..)`.
-pub(super) const SETTINGS: [&str; 6] = ["name", "budget", "purpose", "parameters", "inputs", "replaces"];
+pub(super) const SETTINGS: [&str; 6] = [
+    "name",
+    "budget",
+    "purpose",
+    "parameters",
+    "inputs",
+    "replaces",
+];
 
 /// The precedence of `not`. A higher one binds more tightly.
 pub(super) const NOT_PRECEDENCE: u8 = 3;
