@@ -254,6 +254,11 @@ fn files_go_in_and_out(user: &Requester) {
         )),
         "changed"
     );
+    assert_eq!(
+        user.ok(&format!("{TOOLBOX} -- cat scripts/deep/note.txt")),
+        "changed",
+        "a file that an argument names is sent"
+    );
 }
 
 fn closed_stdout_ends_quietly(user: &Requester) {

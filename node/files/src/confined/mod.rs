@@ -232,6 +232,36 @@ impl ConfinedDir {
         path: &Path,
         fill: impl FnOnce(&mut File) -> io::Result<bool>,
     ) -> Result<()> {
+        let writer = getrandom::u64().map_err(|error| io::Error::other(error.to_string()))?;
+        self.replace_as(writer, path, fill)
+    }
+
+    /// Removes the temporary file that a crash in [`Self::replace_as`] has left beside `path`, if
+    /// there is one.
+    ///
+    /// # Errors
+    /// The path breaks a rule, or the file cannot be removed.
+    pub fn remove_temporary(&self, writer: u64, path: &Path) -> Result<()> {
+        let removed = self
+            .parent(path, Self::subdirectory)
+            .and_then(|(parent, _)| Ok(parent.dir.remove_file(temporary_name(writer))?));
+        match removed {
+            Err(error) if error.is_not_found() => Ok(()),
+            removed => removed,
+        }
+    }
+
+    /// Like [`Self::replace_if`], but `writer` names the temporary file, so that the caller can
+    /// find it after a crash.
+    ///
+    /// # Errors
+    /// [`ConfinedError::Exists`] if that file exists, or as for [`Self::replace`].
+    pub fn replace_as(
+        &self,
+        writer: u64,
+        path: &Path,
+        fill: impl FnOnce(&mut File) -> io::Result<bool>,
+    ) -> Result<()> {
         let (parent, name) = self.parent(path, Self::ensure_subdirectory)?;
         let permissions = match parent.inspect(name) {
             Ok(old) if old.is_dir() => return Err(ConfinedError::NotFile(name.into())),
@@ -239,8 +269,7 @@ impl ConfinedDir {
             Err(error) if error.is_not_found() => None,
             Err(error) => return Err(error),
         };
-        let nonce = getrandom::u64().map_err(|error| io::Error::other(error.to_string()))?;
-        let temporary = OsString::from(format!(".mesh30k-{nonce:016x}{TEMPORARY_SUFFIX}"));
+        let temporary = temporary_name(writer);
         let mut is_wanted = false;
         parent.write_new(&temporary, |file| {
             if let Some(permissions) = permissions {
@@ -494,6 +523,10 @@ impl ConfinedDir {
             ..*self
         })
     }
+}
+
+fn temporary_name(writer: u64) -> OsString {
+    format!(".mesh30k-{writer:016x}{TEMPORARY_SUFFIX}").into()
 }
 
 /// Returns whether a name starts with `.`, as `.ssh` and `..` do.

@@ -66,7 +66,7 @@ impl Folder {
         if let Some(original) = original {
             self.keep(run, path, original)?;
         }
-        self.replace(path, content)
+        self.write(run, path, content)
     }
 
     /// Reverts a run's writes to a file, and deletes the copy of its old content.
@@ -75,7 +75,13 @@ impl Folder {
     /// Changes nothing if the file was edited since, or if its old content is gone.
     pub(crate) fn undo(&self, run: Hash, path: &str, net: &NetChange) -> Result<Undone, Failure> {
         let found = self.content(path)?;
+        let cleaned = self.root.remove_temporary(writer(run), path.as_ref());
+        cleaned.map_err(|error| failure("restore", path, error))?;
+
         if found != net.before && !net.is_left_by_run(found) {
+            if net.before == Some(net.after) {
+                return Ok(Undone::Unchanged);
+            }
             let copy = match net.before {
                 Some(original) => self.find_copy(run, path, original)?,
                 None => None,
@@ -103,7 +109,7 @@ impl Folder {
                     "the old content of {path:?} is no longer in {REPLACED_DIR}"
                 )));
             };
-            self.replace(path, &mut old)?;
+            self.write(run, path, &mut old)?;
             undone = Undone::Restored;
         }
         if let Err(failure) = self.discard_copy(run, path, original) {
@@ -130,6 +136,15 @@ impl Folder {
             Some((_, copy)) => Ok(Some(copy)),
             None => start_of(self.read(path)?, original),
         }
+    }
+
+    /// Like [`Self::replace`], but first removes what a crash in an earlier attempt has left.
+    fn write(&self, run: Hash, path: &str, content: &mut dyn Read) -> Result<(), Failure> {
+        let fill = |file: &mut File| io::copy(content, file).map(|_| true);
+        self.root
+            .remove_temporary(writer(run), path.as_ref())
+            .and_then(|()| self.root.replace_as(writer(run), path.as_ref(), fill))
+            .map_err(|error| failure("write", path, error))
     }
 
     fn keep(&self, run: Hash, path: &str, original: BlobRef) -> Result<(), Failure> {
@@ -202,6 +217,11 @@ pub(crate) fn content_of(bytes: impl Read) -> Result<BlobRef, Failure> {
         hash: Hash(*hasher.finalize().as_bytes()),
         size: hasher.count(),
     })
+}
+
+/// Names the temporary file of a run. The node writes one file at a time, so one name is enough.
+fn writer(run: Hash) -> u64 {
+    u64::from_be_bytes(run.0.first_chunk().copied().unwrap_or_default())
 }
 
 /// Returns the start of a file, if that is `wanted`.

@@ -169,6 +169,11 @@ fn job_of_a_token_never_runs_unconfined() {
         &run,
         &["never runs those of its tokens unconfined"],
     );
+
+    write(&ana, "job/job.plan", r#"native.run(command="true");"#);
+    ok(&ana, "mesh30k plan run job/job.plan --yes");
+    let trial = "mesh30k plan run job/job.plan --trial";
+    exits(&ana, 4, trial, &["cannot confine native jobs"]);
 }
 
 #[test]
