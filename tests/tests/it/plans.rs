@@ -1,8 +1,14 @@
-//! Native jobs as the steps of a plan.
+//! Native jobs as the steps of a plan, and trials with apply and undo.
+
+use std::fs;
 
 use mesh30k_plans_core::api::PlanDetail;
+use mesh30k_tests::cli::unwrapped;
+use mesh30k_tests::member::Member;
 use mesh30k_tests::mesh::TestMesh;
 use mesh30k_tests::requester::Requester;
+use mesh30k_tests::stand_in::{StandIn, wait_for_servers};
+use mesh30k_tests::wait::{OUTCOME_TIMEOUT, wait_closely};
 use serde_json::{Value, json};
 
 #[test]
@@ -49,4 +55,130 @@ fn step_runs_the_program_that_an_earlier_step_has_built() {
         refusal.contains("a dashboard login cannot repeat"),
         "{refusal}"
     );
+}
+
+#[test]
+fn trial_holds_writes_back_and_undo_restores_files() {
+    let mut ana = Member::init("ana");
+    sh(
+        &ana,
+        "mkdir site; echo mine >site/report.txt; chmod 750 site/report.txt",
+    );
+    apply_writes_the_previewed_bytes(&ana);
+    trial_stops_before_an_agent_and_undo_names_it(&ana);
+    undo_follows_a_crash(&mut ana);
+}
+
+/// Runs a script, and returns all that it has printed.
+#[track_caller]
+fn exits(member: &Member, code: i32, script: &str) -> String {
+    let output = member.shell.paste("script", script).ended();
+    assert_eq!(output.code, Some(code), "{script}: {output:?}");
+    unwrapped(&(output.stdout + &output.stderr))
+}
+
+#[track_caller]
+fn sh(member: &Member, script: &str) -> String {
+    exits(member, 0, script)
+}
+
+/// Stores a plan in the folder `site`.
+fn write_plan(member: &Member, name: &str, source: &str) {
+    let path = member.shell.home().join(format!("site/{name}.plan"));
+    fs::write(path, source).unwrap();
+}
+
+/// Returns the names and contents of everything in the folder, and which files have mode 750.
+fn snapshot(member: &Member) -> String {
+    let list = "(find site; find site -type f -exec cksum {} +; find site -perm 750) | sort";
+    sh(member, list)
+}
+
+fn apply_writes_the_previewed_bytes(ana: &Member) {
+    let model = StandIn::start(&ana.shell, "");
+    let _agent = model.attach(&ana.shell, "--model stand-in --no-trial");
+    wait_for_servers(&ana.api().as_owner().unwrap(), "stand-in", 1);
+    let source = r##"text = model.ask(prompt="#tokens=1", cache=false);
+        file.write(from=text, path="report.txt");
+        file.write(from=native.run(command="echo", args=["job"]), path="report.txt", append=true);
+        file.write(from="new", path="a/b/new.txt");"##;
+    write_plan(ana, "edit", source);
+    let before = snapshot(ana);
+
+    exits(ana, 4, "mesh30k plan run site/edit.plan --trial");
+    assert_eq!(model.stats().requests, 0);
+    let preview = sh(ana, "mesh30k plan run site/edit.plan --trial --yes");
+    assert!(preview.contains("| -mine | +w0 job"), "{preview}");
+    assert_eq!(snapshot(ana), before);
+
+    let refusal = exits(
+        ana,
+        1,
+        "echo edit >site/report.txt; mesh30k plan apply edit",
+    );
+    assert!(refusal.contains("after the trial: report.txt"), "{refusal}");
+    sh(ana, "echo mine >site/report.txt");
+    assert_eq!(snapshot(ana), before);
+
+    sh(ana, "mesh30k plan apply edit");
+    assert_eq!(sh(ana, "cat site/a/b/new.txt site/report.txt"), "neww0 job");
+    assert_eq!(model.stats().requests, 1);
+
+    let refusal = exits(
+        ana,
+        1,
+        "printf edit >site/a/b/new.txt; mesh30k plan undo edit",
+    );
+    assert!(refusal.contains("new.txt\" was edited"), "{refusal}");
+    assert_eq!(sh(ana, "cat site/a/b/new.txt site/report.txt"), "editmine");
+    sh(ana, "printf new >site/a/b/new.txt; mesh30k plan undo edit");
+    assert_eq!(snapshot(ana), before);
+    let log = sh(ana, "mesh30k plan logs edit");
+    assert!(log.contains("the owner applied the trial"), "{log}");
+}
+
+fn trial_stops_before_an_agent_and_undo_names_it(ana: &Member) {
+    let attach = "exec mesh30k agent attach bank --no-trial -- tee paid";
+    let agent = ana.shell.paste("bank", attach);
+    agent.wait_for("is agent");
+    let source = r#"saved = file.write(from="lost", path="report.txt");
+        pay = agent.ask(agent="bank", input="1", after=saved);
+        native.run(command="false", after=pay);"#;
+    write_plan(ana, "pay", source);
+    let before = snapshot(ana);
+
+    let stopped = sh(ana, "mesh30k plan run site/pay.plan --trial --yes");
+    assert!(stopped.contains("performs: pay (agent.ask)"), "{stopped}");
+    assert!(!ana.shell.home().join("paid").exists());
+
+    exits(ana, 1, "mesh30k plan run site/pay.plan");
+    let undone = sh(ana, "mesh30k plan undo pay");
+    assert!(undone.contains("performed its step pay"), "{undone}");
+    assert_eq!(snapshot(ana), before);
+    exits(ana, 1, "mesh30k plan resume pay");
+}
+
+/// Kills the node while it writes a directory, first in an apply and then in a run.
+fn undo_follows_a_crash(ana: &mut Member) {
+    sh(ana, "mkdir site/in; seq 100 | split -l 1 - site/in/");
+    let source = r#"saved = file.write(from="lost", path="report.txt");
+        file.write(from=file("in"), path="out", keep_names=true, after=saved);"#;
+    write_plan(ana, "copy", source);
+    let before = snapshot(ana);
+    sh(ana, "mesh30k plan run site/copy.plan --trial --yes");
+
+    for command in ["apply copy", "run site/copy.plan --detach"] {
+        let command = format!("exec mesh30k plan {command}");
+        let _writer = ana.shell.paste("writer", &command);
+        let first = ana.shell.home().join("site/out/aa");
+        wait_closely("a file is written", OUTCOME_TIMEOUT, || {
+            fs::metadata(&first).map_err(|error| error.to_string())
+        });
+        ana.node = None;
+        ana.resume();
+        ana.wait_ready();
+
+        sh(ana, "mesh30k plan undo copy");
+        assert_eq!(snapshot(ana), before, "after {command}");
+    }
 }
