@@ -98,7 +98,8 @@ fn apply_writes_the_previewed_bytes(ana: &Member) {
     let model = StandIn::start(&ana.shell, "");
     let _agent = model.attach(&ana.shell, "--model stand-in --no-trial");
     wait_for_servers(&ana.api().as_owner().unwrap(), "stand-in", 1);
-    let source = r##"text = model.ask(prompt="#tokens=1", cache=false);
+    let source = r##"plan(purpose="luxury");
+        text = model.ask(prompt="#tokens=1", cache=false);
         file.write(from=text, path="report.txt");
         file.write(from=native.run(command="echo", args=["job"]), path="report.txt", append=true);
         file.write(from="new", path="a/b/new.txt");"##;
@@ -113,7 +114,7 @@ fn apply_writes_the_previewed_bytes(ana: &Member) {
 
     let refusal = exits(
         ana,
-        1,
+        4,
         "echo edit >site/report.txt; mesh30k plan apply edit",
     );
     assert!(refusal.contains("after the trial: report.txt"), "{refusal}");
@@ -135,6 +136,9 @@ fn apply_writes_the_previewed_bytes(ana: &Member) {
     assert_eq!(snapshot(ana), before);
     let log = sh(ana, "mesh30k plan logs edit");
     assert!(log.contains("the owner applied the trial"), "{log}");
+
+    // Both the model call and the job have the plan's purpose.
+    ana.prints("market carbon report --by purpose", "luxury 2 ");
 }
 
 fn trial_stops_before_an_agent_and_undo_names_it(ana: &Member) {
@@ -155,7 +159,7 @@ fn trial_stops_before_an_agent_and_undo_names_it(ana: &Member) {
     let undone = sh(ana, "mesh30k plan undo pay");
     assert!(undone.contains("performed its step pay"), "{undone}");
     assert_eq!(snapshot(ana), before);
-    exits(ana, 1, "mesh30k plan resume pay");
+    exits(ana, 4, "mesh30k plan resume pay");
 }
 
 /// Kills the node while it writes a directory, first in an apply and then in a run.
