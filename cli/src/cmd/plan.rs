@@ -69,7 +69,7 @@ pub(crate) enum Plan {
     Run(Start),
     /// Write the files that a trial has previewed. Calls no model.
     ///
-    /// If one of the files was edited after the trial, it writes none.
+    /// If a file that the trial reads or writes was edited in the meantime, it writes none.
     #[command(after_help = "Example: mesh30k plan apply edit")]
     Apply {
         /// A trial's id, or a plan's hash, name or file for its latest trial.
@@ -78,7 +78,7 @@ pub(crate) enum Plan {
     /// Restore the files that a run has changed, and name the effects that remain.
     ///
     /// It first cancels a run that could continue. A file that was edited after the run stays as it
-    /// is, and the exit code is then 1.
+    /// is, and the exit code is then 1. It is also 1 if only an older run has changes left.
     #[command(after_help = "Example: mesh30k plan undo edit")]
     Undo {
         /// A run's id, or a plan's hash, name or file for its latest run or applied trial.

@@ -1,6 +1,7 @@
 //! A checked plan together with a snapshot of its inputs.
 
 use std::collections::BTreeMap;
+use std::fs;
 use std::path::PathBuf;
 use std::sync::Arc;
 
@@ -11,6 +12,7 @@ use mesh30k_plans_core::catalog::Catalog;
 use mesh30k_plans_core::compile;
 use mesh30k_plans_core::program::Program;
 use mesh30k_plans_core::value::{Fields, Value};
+use mesh30k_types::blob::{BlobRef, Tree};
 use mesh30k_types::failure::Failure;
 use serde::{Deserialize, Serialize};
 
@@ -70,6 +72,27 @@ impl Definition {
                  again"
             ))
         })
+    }
+
+    /// Returns the files that the snapshot has at or below the path `input`. Blocks.
+    pub(crate) fn files_read(
+        &self,
+        services: &Services,
+        input: &str,
+    ) -> Result<BTreeMap<String, BlobRef>, Failure> {
+        match self.inputs.get(input) {
+            Some(Value::File(blob)) => Ok(BTreeMap::from([(input.to_owned(), *blob)])),
+            Some(Value::Directory(root)) => {
+                let listing = fs::read(services.lease(*root)?.path())?;
+                let tree = Tree::from_bytes(&listing)
+                    .map_err(|error| Failure::internal(error.to_string()))?;
+                let files = tree.files();
+                Ok(files
+                    .map(|(name, blob)| (format!("{input}/{name}"), blob))
+                    .collect())
+            }
+            _ => Ok(BTreeMap::new()),
+        }
     }
 }
 

@@ -66,6 +66,8 @@ fn trial_holds_writes_back_and_undo_restores_files() {
     );
     apply_writes_the_previewed_bytes(&ana);
     trial_stops_before_an_agent_and_undo_names_it(&ana);
+    edit_of_an_input_is_never_lost(&ana);
+    name_means_one_folder(&ana);
     undo_follows_a_crash(&mut ana);
 }
 
@@ -124,6 +126,7 @@ fn apply_writes_the_previewed_bytes(ana: &Member) {
     sh(ana, "mesh30k plan apply edit");
     assert_eq!(sh(ana, "cat site/a/b/new.txt site/report.txt"), "neww0 job");
     assert_eq!(model.stats().requests, 1);
+    sh(ana, "find site/.replaced -prune -perm 700 | grep .");
 
     let refusal = exits(
         ana,
@@ -160,6 +163,69 @@ fn trial_stops_before_an_agent_and_undo_names_it(ana: &Member) {
     assert!(undone.contains("performed its step pay"), "{undone}");
     assert_eq!(snapshot(ana), before);
     exits(ana, 4, "mesh30k plan resume pay");
+}
+
+fn edit_of_an_input_is_never_lost(ana: &Member) {
+    sh(
+        ana,
+        "mkdir site/notes; echo a >site/notes/a; echo r >site/r.txt",
+    );
+    let source = r#"ok = human.confirm(question="Write?");
+        file.write(from=file("notes"), path="copies", keep_names=true, when=ok);
+        file.write(from="fixed ${file("r.txt")}", path="r.txt", when=ok);"#;
+    write_plan(ana, "fix", source);
+    let start = "mesh30k plan run site/fix.plan --yes --detach";
+    let finish = "until mesh30k plan answer fix yes; do sleep 0.1; done; mesh30k plan wait fix";
+
+    sh(
+        ana,
+        &format!("{start} --trial; echo edit >>site/r.txt; {finish}"),
+    );
+    let refusal = exits(ana, 4, "touch site/notes/b; mesh30k plan apply fix");
+    assert!(refusal.contains("trial: notes/b, r.txt;"), "{refusal}");
+
+    let refusal = exits(
+        ana,
+        4,
+        &format!("{start}; echo more >>site/r.txt; {finish}"),
+    );
+    assert!(refusal.contains("after the run read it"), "{refusal}");
+    assert_eq!(sh(ana, "cat site/r.txt"), "r edit more");
+}
+
+fn name_means_one_folder(ana: &Member) {
+    write_plan(
+        ana,
+        "big",
+        r#"file.write(from=file("in.txt"), path="out.txt");"#,
+    );
+    sh(
+        ana,
+        "for d in A B; do mkdir $d; cp site/big.plan $d; seq -f $d%g 9000 >$d/in.txt; done",
+    );
+    exits(
+        ana,
+        2,
+        "mesh30k plan run A/big.plan --trial --cron '0 3 * * *'",
+    );
+    let preview = sh(ana, "mesh30k plan run A/big.plan --trial --yes");
+    sh(ana, "mesh30k plan run B/big.plan --trial --yes");
+
+    // The diff is cut, so the preview names a command that prints the file.
+    let command = preview.split('`').find(|it| it.contains("blob get"));
+    sh(ana, &format!("{} | cmp - A/in.txt", command.unwrap()));
+
+    let refusal = exits(ana, 2, "mesh30k plan apply big");
+    assert!(refusal.contains("several folders"), "{refusal}");
+    sh(
+        ana,
+        "(cd A; mesh30k plan apply big) && cmp A/in.txt A/out.txt && test ! -e B/out.txt",
+    );
+
+    sh(ana, "mesh30k plan run A/big.plan");
+    let refusal = exits(ana, 1, "(cd A; mesh30k plan undo big)");
+    let (_, command) = refusal.split_once("Next: ").unwrap();
+    sh(ana, &format!("{command} && test ! -e A/out.txt"));
 }
 
 /// Kills the node while it writes a directory, first in an apply and then in a run.

@@ -65,7 +65,7 @@ pub(crate) struct Start {
     ///
     /// A trial needs the same approval and budget as a run. It stops before a step that calls an
     /// agent, a tool or an event.
-    #[arg(long)]
+    #[arg(long, conflicts_with = "every")]
     trial: bool,
     /// Print the run's id and return at once.
     #[arg(long)]

@@ -245,7 +245,7 @@ fn files(page: &mut Page, detail: &PlanDetail, simulation: &Simulation, is_full:
     }
 }
 
-/// Adds a written file with its diff. `plan show ID` prints the lines that it omits.
+/// Adds a written file with its diff, and names the commands that show more. `id` is for `plan show`.
 pub(super) fn file_write(page: &mut Page, write: &FileWrite, id: &str, is_full: bool) {
     let lead = match (write.is_append, write.exists) {
         (true, _) => "  appends  ",
@@ -271,14 +271,21 @@ pub(super) fn file_write(page: &mut Page, write: &FileWrite, id: &str, is_full: 
     for line in diff.lines().take(diff_lines_max) {
         page.quote(line);
     }
+
     if let hidden @ 1.. = diff.lines().count().saturating_sub(diff_lines_max) {
-        page.entry(
-            "  ... ",
-            &format!(
-                "and {}; `mesh30k plan show {id}` prints them",
-                count(hidden, "more line")
-            ),
-        );
+        let advice = if write.is_diff_cut() {
+            format!("and more; `mesh30k plan show {id}` prints a longer part, but not all")
+        } else {
+            let lines = count(hidden, "more line");
+            format!("and {lines}; `mesh30k plan show {id}` prints them")
+        };
+        page.entry("  ... ", &advice);
+    }
+    if let Some(blob) = &write.blob
+        && (write.diff.is_none() || write.is_diff_cut())
+    {
+        let command = format!("mesh30k node blob get {}", abbreviated(blob));
+        page.entry("  ... ", &format!("`{command}` prints the whole new file"));
     }
 }
 

@@ -650,12 +650,11 @@ impl OutputDir {
             Some(writer) => format!("{REPLACED_DIR}/{writer}/{path}"),
             None => format!("{REPLACED_DIR}/before-{}/{path}", self.task_id),
         };
-        match self
-            .root
-            .create(&Path::new(REPLACED_DIR).join(".gitignore"), b"*\n")
-        {
+        // The file may come from a directory that other users cannot enter.
+        let root = self.root.directory("".as_ref())?.with_private_directories();
+        match root.create(&Path::new(REPLACED_DIR).join(".gitignore"), b"*\n") {
             Ok(()) | Err(ConfinedError::Exists(_)) => {
-                self.root.rename(path.as_ref(), backup.as_ref())?
+                root.rename(path.as_ref(), backup.as_ref())?
             }
             Err(error) => return Err(error.into()),
         }

@@ -244,9 +244,19 @@ pub struct FileWrite {
     pub path: String,
     pub exists: bool,
     pub is_append: bool,
+    /// The blob with the whole new content. `None` in a simulation.
+    pub blob: Option<Hash>,
     /// A unified diff, which is empty if nothing changes. `None` if the content is unknown or is
-    /// not text.
+    /// not text. A long diff is cut, and ends with the line `\ N more lines are not shown`.
     pub diff: Option<String>,
+}
+
+impl FileWrite {
+    /// Returns whether the node has omitted the end of the diff.
+    pub fn is_diff_cut(&self) -> bool {
+        let last = self.diff.as_deref().and_then(|diff| diff.lines().last());
+        last.is_some_and(|line| line.starts_with('\\') && line.ends_with("not shown"))
+    }
 }
 
 /// Data that would leave this machine.

@@ -4,6 +4,7 @@
 //! copy, because the old content is the start of the new one. Each step is atomic and checks hashes
 //! first, so repeating it after a crash is safe.
 
+use std::collections::BTreeMap;
 use std::fs::File;
 use std::io::{self, Read, Seek as _, Take};
 use std::path::Path;
@@ -14,7 +15,7 @@ use mesh30k_plans_core::record::{FileChange, NetChange};
 use mesh30k_types::blob::BlobRef;
 use mesh30k_types::failure::Failure;
 
-use super::{Folder, RULES, check, failure, if_exists};
+use super::{Entry, Folder, RULES, check, failure, if_exists, walk};
 
 /// Holds the files that runs have replaced. A plan cannot reach it, because it is hidden.
 const REPLACED_DIR: &str = ".replaced";
@@ -32,6 +33,22 @@ impl Folder {
     /// Returns the hash and the size of a file, or `None` if it does not exist.
     pub(crate) fn content(&self, path: &str) -> Result<Option<BlobRef>, Failure> {
         self.read(path)?.map(content_of).transpose()
+    }
+
+    /// Returns the hash and the size of each file at or below `path`.
+    pub(crate) fn contents(&self, path: &str) -> Result<BTreeMap<String, BlobRef>, Failure> {
+        let mut files = BTreeMap::new();
+        match self.entry(path)? {
+            Some(Entry::File(file)) => {
+                files.insert(path.to_owned(), content_of(file)?);
+            }
+            Some(Entry::Directory(directory)) => walk(&directory, path, &mut |name, file| {
+                files.insert(format!("{path}/{name}"), content_of(file)?);
+                Ok(())
+            })?,
+            None => {}
+        }
+        Ok(files)
     }
 
     /// Returns the directories that a write to `path` would create.
@@ -156,7 +173,8 @@ impl Folder {
             return Ok(());
         };
 
-        let root = self.with_hidden_names()?;
+        // The file may come from a directory that other users cannot enter.
+        let root = self.with_hidden_names()?.with_private_directories();
         let [usual, further] = copy_names(run, path, original);
         let is_taken = if_exists(&usual, root.file(usual.as_ref()))?.is_some();
         let name = if is_taken { further } else { usual };
@@ -265,7 +283,7 @@ fn delete_copy(root: &ConfinedDir, name: &str) -> Result<(), ConfinedError> {
 
 #[cfg(test)]
 mod tests {
-    use std::collections::{BTreeMap, BTreeSet};
+    use std::collections::BTreeSet;
     use std::fs;
     use std::os::unix::fs::{PermissionsExt as _, symlink};
 
@@ -374,6 +392,7 @@ mod tests {
         let copy = folder.path.join(copy);
         assert_eq!(fs::read_to_string(&copy).unwrap(), "mine");
         assert_eq!(mode(&copy), 0o700);
+        assert_eq!(mode(&folder.path.join(REPLACED_DIR)), 0o700);
 
         let undone = folder.undo(RUN, "a/b", &changes.files()["a/b"]);
         assert_eq!(undone, Ok(Undone::Restored));

@@ -146,6 +146,7 @@ impl History {
                 path: path.clone(),
                 exists: net.before.is_some(),
                 is_append: false,
+                blob: Some(net.after.hash),
                 diff: (index < DIFFS_MAX).then(|| self.diff(path, net)).flatten(),
             })
             .collect()
@@ -194,14 +195,14 @@ impl History {
         // An undo could not restore a file that someone else has given the trial's content.
         let may_have_written = !matches!(self.record.files, FileState::Held | FileState::Undone);
         let mut writes = Vec::new();
-        let mut edited = PathSample::default();
+        let mut edited = self.edited_inputs(may_have_written)?;
         for (path, net) in self.record.changes.files() {
             let found = self.folder.content(path)?;
             if found == Some(net.after) && (may_have_written || found == net.before) {
                 continue;
             }
             if found != net.before {
-                edited.add(path);
+                edited.insert(path.clone());
                 continue;
             }
 
@@ -213,13 +214,37 @@ impl History {
             writes.push((change, self.run.context.services.lease(net.after)?));
         }
 
-        if edited.count() > 0 {
+        if !edited.is_empty() {
+            let mut sample = PathSample::default();
+            for path in &edited {
+                sample.add(path);
+            }
             return Err(PlanError::Conflict(format!(
-                "wrote nothing, because these files were edited after the trial: {edited}; run a \
-                 new trial"
+                "wrote nothing, because these files were edited during or after the trial: \
+                 {sample}; run a new trial"
             )));
         }
         Ok(writes)
+    }
+
+    /// Returns the files that differ from what the trial has read, unless an apply wrote them.
+    fn edited_inputs(&self, may_have_written: bool) -> Result<BTreeSet<String>, Failure> {
+        let services = &self.run.context.services;
+        let mut edited = BTreeSet::new();
+        for input in self.definition.inputs.keys() {
+            let read = self.definition.files_read(services, input)?;
+            let found = self.folder.contents(input)?;
+            for path in read.keys().chain(found.keys()) {
+                let content = found.get(path);
+                let held = self.record.changes.files().get(path);
+                let is_applied =
+                    may_have_written && held.is_some_and(|net| content == Some(&net.after));
+                if content != read.get(path) && !is_applied {
+                    edited.insert(path.clone());
+                }
+            }
+        }
+        Ok(edited)
     }
 
     fn write(&self, change: &FileChange, content: &Lease) -> Result<(), Failure> {

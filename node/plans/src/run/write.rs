@@ -182,8 +182,33 @@ impl Worker {
         if self.definition.is_trial {
             let contents: Vec<_> = write.files.iter().map(|it| it.content.clone()).collect();
             self.context.sync(&contents)?;
+        } else if !is_append {
+            self.check_no_edit_is_lost(&write, changes)?;
         }
         Ok(write)
+    }
+
+    /// Fails if a write would replace a file that someone has edited since the run read it.
+    fn check_no_edit_is_lost(&self, write: &Write, changes: &Changes) -> Result<(), Failure> {
+        for input in self.definition.inputs.keys() {
+            let files = write.files.iter().map(|file| &file.change);
+            let mut replaced = files
+                .filter(|it| it.before != Some(it.after) && Path::new(&it.path).starts_with(input))
+                .peekable();
+            if replaced.peek().is_none() {
+                continue;
+            }
+
+            let read = self.definition.files_read(&self.context.services, input)?;
+            let edited = replaced.find(|it| changes.original(it) != read.get(&it.path).copied());
+            if let Some(FileChange { path, .. }) = edited {
+                return Err(Failure::invalid(format!(
+                    "did not replace {path:?}, because it was edited after the run read it; start \
+                     a new run"
+                )));
+            }
+        }
+        Ok(())
     }
 
     /// Plans a trial's write as if the earlier ones were in the folder.

@@ -216,6 +216,7 @@ impl Writes {
             path: format!("{path:.1000}"),
             exists,
             is_append,
+            blob: None,
             diff,
         }
     }
