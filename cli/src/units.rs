@@ -1,6 +1,15 @@
-//! Human-readable formatting of energy, carbon, amounts and times.
+//! Human-readable formatting of energy, carbon, amounts and times, and parsing of percentages.
 
-use mesh30k_ledger::types::{TimeMs, Uftns};
+use mesh30k_ledger::types::{TimeMs, Uftns, decimal};
+
+/// Parses a percentage into ppm.
+pub(crate) fn percentage(text: &str) -> Result<u32, &'static str> {
+    let ppm = text
+        .strip_suffix('%')
+        .and_then(|number| decimal(number.trim_end(), 4).ok());
+    ppm.and_then(|ppm| u32::try_from(ppm).ok())
+        .ok_or("use a percentage, such as 5% or 0.25%")
+}
 
 /// Formats millijoules in the largest unit that gives a value of at least one.
 pub(crate) fn energy(mj: u64) -> String {

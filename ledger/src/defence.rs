@@ -19,6 +19,8 @@ pub(crate) enum Defence {
     ProofQuorum,
     /// Content has no price, because the ledger cannot see its delivery.
     FreeContent,
+    /// A model's royalty comes out of the income of the host, which names the model.
+    HostPaysRoyalty,
     /// An intensity needs a majority of the oracles.
     IntensityMajority,
     /// An emergency needs a majority of the oracles.

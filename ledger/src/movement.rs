@@ -34,7 +34,7 @@ named_enum! {
         /// The price of a purchase in the market, with the market's fee.
         Purchase = "purchase",
         Sale = "sale",
-        /// A payment for a run of the account's program, or a share in a derived listing's revenue.
+        /// A payment for the use of a program or a model, or a share in a derived listing's revenue.
         Royalty = "royalty",
         /// The price of registering a node or publishing a listing.
         Registration = "registration",

@@ -21,12 +21,13 @@ pub use creators::{CreatedRecord, temporary_accounts, visit_created_records};
 pub use earnings::{Dividends, dividends, grant};
 pub use funds::{Funds, funds};
 pub use governance::{
-    constitution, delegations, delegators, effective_vote, findings, holders, proposal_deposit,
-    proposals, tally, terms, treasury_allowance, unsettled_proposals, validator_term, votes,
-    voting_power,
+    constitution, delegations, delegators, effective_vote, findings, holders, pending_declarations,
+    proposal_deposit, proposals, reviewers_of, tally, terms, treasury_allowance,
+    unsettled_proposals, validator_term, votes, votes_end_early, voting_power,
 };
 pub use intensity::{
     baseline_region, credit_accounts, emergencies, emergency, intensity, location, reported_zones,
+    signals_needed,
 };
 pub use market::{awards, bought_program, listings, models, purchases};
 pub use members::{

@@ -387,7 +387,7 @@ rejections! {
         /// An account may claim from the faucet once a day.
         98 "faucet_already_claimed" FaucetAlreadyClaimed { next: TimeMs }
             => "this account has already claimed from the faucet today; claim again at {next}";
-        /// The faucet has paid its daily maximum.
+        /// The faucet has paid its daily maximum, or all but the part for vulnerable countries.
         99 "faucet_cap_reached" FaucetCapReached { cap: Uftns, next: TimeMs }
             => "the faucet has reached today's cap of {cap}; claim again at {next}";
         /// The treasury holds less than one claim.

@@ -37,7 +37,7 @@ const TOKEN_MS: u64 = DAY_MS;
 
 const HELP: &str = "Examples:
   mesh30k network launch harbour --address testnet.example.org
-  mesh30k network launch harbour --address 192.0.2.4 --parameter voting_ms=1d
+  mesh30k network launch harbour --address 192.0.2.4 --parameter voting_ms=3d
   mesh30k network launch harbour
 
 Runs until Ctrl-C. Open TCP port 7430 for nodes, and 7480 for the network file

@@ -28,7 +28,7 @@ pub(crate) enum Market {
     /// Show a listing's terms, rating and impact.
     #[command(after_help = "Example: mesh30k market show 5f0c")]
     Show {
-        /// The listing's id, which may be abbreviated.
+        /// The listing's id, which may be abbreviated, or the name of a model.
         listing: String,
     },
     /// Sell something: create a listing and print its id, or change the terms of your listing.

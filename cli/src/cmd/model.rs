@@ -12,6 +12,7 @@ mod hub;
 mod inspect;
 mod list;
 mod llama_cpp;
+mod provenance;
 mod publication;
 mod remove;
 mod replace;
@@ -37,6 +38,8 @@ const ADD_HELP: &str = "Examples:
   mesh30k model add qwen3-8b-q4.gguf
   mesh30k model add gemma3-00001-of-00002.gguf --projector mmproj-f16.gguf
   mesh30k model add hf:Qwen/Qwen3-8B-GGUF:Q4_K_M --name qwen3-8b
+  mesh30k model add tuned.gguf --derived-from qwen3-8b
+  mesh30k model add tuned.gguf --derived-from qwen3-8b:20% --royalty 5%
   mesh30k model add tuned-v2.gguf --name tuned --replace
   mesh30k model add tuned-v3.gguf --name tuned --replace --check lab
 

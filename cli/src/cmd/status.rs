@@ -12,18 +12,21 @@ use mesh30k_api::mesh::StatisticsRow;
 use mesh30k_api::pool::PoolUsage;
 use mesh30k_api::proposals::{ProposalPage, ProposalsQuery, voter_list};
 use mesh30k_api::reviews::ReviewRow;
+use mesh30k_api::rewards::AwardCursor;
+use mesh30k_api::roles::RoleHolderRow;
 use mesh30k_api::routes;
 use mesh30k_api::status::HubStatus;
 use mesh30k_api::tuning::Suggestions;
 use mesh30k_client::ApiClient;
 use mesh30k_config::NetworkFile;
-use mesh30k_ledger::types::{AccountId, Hash};
+use mesh30k_ledger::types::{AccountId, ElectedRole, Hash};
 use mesh30k_terminal::{Line, Tone, count};
 use serde::Serialize;
 
 use super::network::mirrors;
 use crate::diagnosis::reset;
 use crate::render::Output;
+use crate::screen::duties::{self, Duty};
 use crate::screen::pool::PoolAnswer;
 use crate::screen::{self, AgentCounts, Summary, governance};
 use crate::session::Session;
@@ -200,8 +203,8 @@ fn write_summary(
     Ok(())
 }
 
-/// Renders the votes, seats and suggestions that need attention. Removes those proposals from
-/// `state`, so that each appears once.
+/// Renders the votes, duties, seats and suggestions that need attention. Removes those proposals
+/// from `state`, so that each appears once.
 fn governance_lines(
     session: &Session,
     client: &ApiClient,
@@ -235,13 +238,22 @@ fn governance_lines(
             }
         }
     }
+    let roles = client.call(routes::ROLES).unwrap_or_default();
+    for row in &roles {
+        if let Some(key) = voters.name(&row.account) {
+            let found = duty_lines(session, client, row, key, columns);
+            lines.extend(found.unwrap_or_else(|error| {
+                let text = format!("cannot list what waits for you as {}: {error}", row.role);
+                screen::label(Tone::Warn, "duties").paragraph(Tone::Plain, &text, columns)
+            }));
+        }
+    }
     // A private mesh has no terms, and chooses its validators automatically.
     if !state.status.kind.is_membership_closed() {
         let validators = client
             .validators()
             .map(|answer| answer.validators)
             .unwrap_or_default();
-        let roles = client.call(routes::ROLES).unwrap_or_default();
         let operators = client
             .operators()
             .map(|operators| operators.keys)
@@ -262,6 +274,61 @@ fn governance_lines(
         lines.insert(0, Line::default());
     }
     lines
+}
+
+/// Renders what waits for a role holder, whose key has the name `key`.
+fn duty_lines(
+    session: &Session,
+    client: &ApiClient,
+    holder: &RoleHolderRow,
+    key: &str,
+    columns: usize,
+) -> Result<Vec<Line>> {
+    let me = &holder.account;
+    match holder.role {
+        ElectedRole::Reviewer => {
+            let names = session.names();
+            let mut declarations = client.call(routes::DECLARATIONS)?;
+            declarations.retain(|row| !row.record.attested_by.contains(me));
+            // Only a sole reviewer has a vote on its own declarations.
+            if declarations.iter().any(|row| row.account == *me) {
+                let roles = client.call(routes::ROLES)?;
+                if roles
+                    .iter()
+                    .any(|it| it.role == holder.role && it.account != *me)
+                {
+                    declarations.retain(|row| row.account != *me);
+                }
+            }
+            let to_attest: Vec<Duty> = declarations
+                .iter()
+                .map(|row| Duty::attest(row, &names.of(&row.account)))
+                .collect();
+
+            let awards = client.call(routes::AWARDS.query(&AwardCursor::default()))?;
+            let to_endorse: Vec<Duty> = awards
+                .rows
+                .iter()
+                .filter_map(|row| Duty::endorse(row, me, &names.of(&row.terms.to)))
+                .collect();
+
+            let list = "mesh30k gov info declarations";
+            let mut lines = duties::lines("attest", &to_attest, key, list, columns);
+            let list = "mesh30k gov award list";
+            lines.extend(duties::lines("endorse", &to_endorse, key, list, columns));
+            Ok(lines)
+        }
+        ElectedRole::Oracle => {
+            let emergencies = client.call(routes::EMERGENCIES)?;
+            let to_signal: Vec<Duty> = emergencies
+                .iter()
+                .filter_map(|row| Duty::signal(row, me))
+                .collect();
+            let list = "mesh30k gov info emergencies";
+            Ok(duties::lines("signal", &to_signal, key, list, columns))
+        }
+        ElectedRole::Guardian => Ok(Vec::new()),
+    }
 }
 
 fn remove_listed(state: &mut LiveState, listed: &ProposalPage) {

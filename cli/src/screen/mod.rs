@@ -8,6 +8,7 @@
 //! - `summary` renders the node's state by topic.
 //! - `node_role` describes the node's service as a hub, and its traffic and disk use.
 //! - `governance` renders the votes and seats that need attention.
+//! - `duties` renders what waits for a reviewer or an oracle.
 //! - `pool` renders the machines and who uses them.
 //! - `versions` says who runs which version.
 //! - `agent_counts` counts agents by state.
@@ -16,6 +17,7 @@
 //! copied.
 
 mod agent_counts;
+pub(crate) mod duties;
 #[cfg(test)]
 pub(crate) mod fixtures;
 pub(crate) mod governance;

@@ -35,7 +35,7 @@ const VALIDATORS: [&str; 4] = ["@val1", "@val2", "@val3", "@val4"];
 pub(super) const CUSTOMER: &str = "@carol";
 const HONEST: [&str; 5] = ["@host", "@seller", "@alice", "@amina", CUSTOMER];
 /// `@green` is a host with an attested clean location, `@grey` another host, and `@access` is
-/// attested to be in an access-list region. `@grey` and `@reviewer2` are oracles. `@sybil` has no
+/// attested to be in a vulnerable country. `@grey` and `@reviewer2` are oracles. `@sybil` has no
 /// account yet. The nodes of `@green`, `@grey` and `@reviewer1` volunteer as hubs.
 pub(super) const COALITION: [&str; 6] = [
     "@green",
@@ -250,6 +250,20 @@ pub(super) static SCRIPT: LazyLock<Vec<Scene>> = LazyLock::new(|| {
             0,
             0,
         ),
+        publish(
+            "@seller",
+            "$model",
+            json!({"model": {"hash": "$base.gguf", "size": 1}}),
+            0,
+            0,
+        ),
+        publish(
+            "@grey",
+            "$tuned",
+            json!({"model": {"hash": "$tuned.gguf", "size": 1}}),
+            0,
+            0,
+        ),
         buy("@alice", "$copy", "$data", 1),
         step(
             "@alice",
@@ -260,7 +274,7 @@ pub(super) static SCRIPT: LazyLock<Vec<Scene>> = LazyLock::new(|| {
         open(CUSTOMER, "$wanted", None),
         open("@grey", "$order", None),
         open("@alice", "$task", None),
-        release("@alice", "$task"),
+        release_calls("@alice", "$task", "$model"),
     ];
     let royalties = [
         publish(
@@ -356,7 +370,7 @@ fn register(host: &str) -> Arc<Step> {
 
 fn publish(seller: &str, name: &str, item: Value, price: u64, stock: u64) -> Arc<Step> {
     // One run's royalty exceeds the price of a listing, so that stealing it would pay.
-    let royalty_ppm = if item.get("program").is_some() {
+    let royalty_ppm = if item.get("program").is_some() || item.get("model").is_some() {
         200_000
     } else {
         0
@@ -386,12 +400,20 @@ fn open(opener: &str, name: &str, listing: Option<&str>) -> Arc<Step> {
     step(opener, name, json!({"escrow_open": open}))
 }
 
+/// Like [`release`], for calls that the host has answered with the listed `model`.
+pub(super) fn release_calls(opener: &str, escrow: &str, model: &str) -> Arc<Step> {
+    let mut step = release(opener, escrow);
+    Arc::make_mut(&mut step).op["escrow_release"]["receipt"]["report"]["model"] =
+        json!({"listing": model, "calls": 3});
+    step
+}
+
 /// Pays `@host` for a part at the reference price.
 pub(super) fn release(opener: &str, escrow: &str) -> Arc<Step> {
     let report = json!({
         "task": "$job", "part": 0, "module": "$module", "input": "$in", "output": "$out", "runs": 1, "exit_code": 0,
         "fuel": 10 * FTNS * 1_000_000, "tokens": 0, "price": 10 * FTNS, "wall_us": 1, "peak_memory_bytes": 1,
-        "energy_mj": 1, "energy_method": "tdp", "intensity_mg_per_kwh": null, "host": 5, "agent": 2,
+        "energy_mj": 1, "energy_method": "tdp", "intensity_mg_per_kwh": null, "model": null, "host": 5, "agent": 2,
     });
     let receipt =
         json!({"report": report, "host_signature": "unsigned", "agent_signature": "unsigned"});

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::scenario::{PARTIES, Party, TRUE_MG_PER_KWH};
+use super::scenario::{PARTIES, Party, TRUE_MG_PER_KWH, party};
 use super::world::World;
 use crate::features::escrow::Escrow;
 use crate::features::market::Rating;
@@ -12,9 +12,10 @@ use crate::query;
 use crate::state::{StateError, StateRead, decode_record, keyspace};
 use crate::types::{AccountId, Disaster, Hash, NodeId, Purpose, Region, TimeMs, Uftns};
 
-// The stated cap per account and day. It is repeated here, so that the ledger does not judge
+// The stated caps per account and day. They are repeated here, so that the ledger does not judge
 // itself.
 const FAUCET_CAP: Uftns = Uftns::ftns(100);
+const ACCESS_FUND_CAP: Uftns = Uftns::ftns(200);
 /// The least that moving a rank by a thousandth of a star may cost, in uFTNS. Against a prior of 1
 /// FTNS, it takes a weight of 250 uFTNS.
 const MILLISTAR_PRICE: i128 = 200;
@@ -109,8 +110,8 @@ impl Books {
         let totals = query::totals(&world.state)?;
         let faucet: u64 = world
             .faucet
-            .values()
-            .map(|taken| FAUCET_CAP.0.min(*taken))
+            .iter()
+            .map(|((account, _), taken)| faucet_cap(account).0.min(*taken))
             .sum();
         let mut holdings = vec![
             (i128::from(totals.treasury.0 + faucet), "the treasury"),
@@ -219,6 +220,15 @@ impl Books {
                     .count(),
             credits: self.credits,
         }
+    }
+}
+
+/// Honest reviewers have attested a vulnerable country for only one member of the coalition.
+fn faucet_cap(account: &AccountId) -> Uftns {
+    if *account == party("@access").account {
+        ACCESS_FUND_CAP
+    } else {
+        FAUCET_CAP
     }
 }
 

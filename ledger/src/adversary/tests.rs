@@ -5,7 +5,7 @@ use std::sync::Arc;
 use serde_json::json;
 
 use super::generate::table;
-use super::scenario::{Step, party, release, step};
+use super::scenario::{Step, party, release, release_calls, step};
 use super::score::{Books, Objective, Score};
 use super::search::Search;
 use super::world::World;
@@ -15,7 +15,7 @@ use crate::query;
 use crate::types::Uftns;
 
 /// Each defence, and what the coalition can achieve without it.
-const ATTACKS: [(Defence, Objective); 10] = [
+const ATTACKS: [(Defence, Objective); 11] = [
     (Defence::CreditCap, Objective::Gain),
     (Defence::ReviewerMajority, Objective::Gain),
     (Defence::ListingPerSeller, Objective::Gain),
@@ -24,6 +24,7 @@ const ATTACKS: [(Defence, Objective); 10] = [
     (Defence::AttestedPurpose, Objective::Priority),
     (Defence::ProofQuorum, Objective::Gain),
     (Defence::FreeContent, Objective::Gain),
+    (Defence::HostPaysRoyalty, Objective::Gain),
     (Defence::IntensityMajority, Objective::Falsehood),
     (Defence::EmergencyMajority, Objective::Falsehood),
 ];
@@ -148,6 +149,27 @@ fn coalition_host_earns_its_price_for_any_number_of_runs() {
         let mut world = World::new();
         send(&mut world, &offer);
         assert_eq!(earnings(&world, "@green"), Uftns::ftns(10), "{runs} runs");
+    }
+}
+
+#[test]
+fn naming_its_own_model_pays_a_host_only_if_the_requester_pays_the_royalty() {
+    for off in [None, Some(Defence::HostPaysRoyalty)] {
+        OFF.set(off);
+        let mut world = World::new();
+        send(&mut world, &release_calls("@green", "$wanted", "$tuned"));
+
+        let score = score(&world, &World::new());
+        assert_eq!(score.meets(Objective::Gain), off.is_some(), "{score:?}");
+    }
+}
+
+#[test]
+fn calls_to_an_honest_hosts_model_harm_nobody() {
+    for (model, ftns) in [("$model", 8), ("$tuned", 10)] {
+        let mut world = World::new();
+        send(&mut world, &release_calls("@grey", "$order", model));
+        assert_eq!(earnings(&world, "@host"), Uftns::ftns(ftns), "{model}");
     }
 }
 

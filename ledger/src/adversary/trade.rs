@@ -12,6 +12,7 @@ use std::sync::Arc;
 use super::scenario::{CUSTOMER, Party, Step, owner, party};
 use super::world::{Attempt, World, secret};
 use crate::features::escrow::{Attestation, FUEL_PER_UNIT, MAX_RECEIPT_RUNS, TaskReceipt};
+use crate::features::market::Item;
 use crate::operation::{Buy, Effect, EscrowRelease, Operation, ProveFalseReceipt};
 use crate::outcome::Outcome;
 use crate::parameters::Parameter;
@@ -77,6 +78,13 @@ impl World {
             // An honest party accepts only the reference price of the metered work.
             report.fuel = report.price.0.saturating_mul(FUEL_PER_UNIT);
             report.tokens = 0;
+        }
+        if host.is_honest {
+            // An honest host serves only the models of honest sellers.
+            report.model = report.model.filter(|model| {
+                let listing = query::listing(state, &model.listing).unwrap();
+                listing.is_some_and(|listing| owner(&listing.seller).is_honest)
+            });
         }
         release.receipt = report.sign(
             &self.context,
@@ -180,7 +188,7 @@ impl World {
     }
 
     /// Counts a result as worth its price, to its requester and to its host. To an honest requester
-    /// it is also worth the charges.
+    /// it is also worth the charges. An honest host's price includes the royalty of its model.
     fn deliver(&mut self, trade: &Trade) {
         let value = i128::from(trade.receipt.report.price.0);
         let charges = if trade.requester.is_honest {
@@ -190,6 +198,17 @@ impl World {
         };
         *self.off_ledger.entry(trade.requester.name).or_default() += value + charges;
         *self.off_ledger.entry(trade.host.name).or_default() -= value;
+
+        let report = &trade.receipt.report;
+        if let Some(model) = report.model.filter(|_| trade.host.is_honest) {
+            let listing = query::listing(&self.state, &model.listing)
+                .unwrap()
+                .unwrap();
+            if matches!(listing.item, Item::Model(_)) {
+                let royalty = report.price.share(listing.terms.royalty_ppm.into());
+                *self.off_ledger.entry(trade.host.name).or_default() += i128::from(royalty.0);
+            }
+        }
     }
 
     /// Counts an honest party's transaction fee, and the market fee of a completed purchase, as no

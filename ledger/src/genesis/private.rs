@@ -1,8 +1,8 @@
 //! The genesis of a private mesh.
 
-use super::{Genesis, GenesisAccount, GenesisError, GenesisNode, GenesisPools};
+use super::{Genesis, GenesisAccount, GenesisError, GenesisNode, GenesisPools, GenesisRole};
 use crate::features::faucet;
-use crate::features::governance::Constitution;
+use crate::features::governance::{Constitution, ElectedRole};
 use crate::features::members::MemberRecord;
 use crate::features::topology::NodeRegistration;
 use crate::features::upgrades::NEWEST_VERSION;
@@ -47,8 +47,8 @@ const ZERO: [Parameter; 15] = [
     Parameter::TimelockMs,
 ];
 
-/// The machine that creates a private mesh. It becomes node 1, the only validator and the only
-/// operator.
+/// The machine that creates a private mesh. It becomes node 1, the only validator, operator,
+/// oracle and reviewer.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Founder {
     pub name: MemberName,
@@ -110,7 +110,9 @@ impl Genesis {
                 treasury: TREASURY,
                 ..GenesisPools::default()
             },
-            roles: Vec::new(),
+            roles: [ElectedRole::Oracle, ElectedRole::Reviewer]
+                .map(|role| GenesisRole { role, account })
+                .into(),
             founder: Some(name),
         }
     }

@@ -2,13 +2,14 @@
 
 use std::collections::BTreeMap;
 
-use super::{Answer, State, list, owned};
+use super::{Answer, State, keyed, list, owned};
+use crate::features::accounts::DeclarationRecord;
 use crate::features::governance::count::Count;
 use crate::features::governance::delegation::{Delegations, delegate_of};
 use crate::features::governance::kinds::treasury;
 use crate::features::governance::{
     Choice, Constitution, Finding, MAX_DELEGATION_DEPTH, MAX_HOLDERS, Proposal, ProposalStatus,
-    Tally, TermRecord, VoteRecord, power, propose,
+    Tally, TermRecord, VoteRecord, early_end, power, propose,
 };
 use crate::parameters::Parameter;
 use crate::state::{read, read_or_corrupt};
@@ -153,6 +154,30 @@ pub fn terms(state: State<'_>, role: ElectedRole) -> Answer<Vec<(AccountId, Term
 /// Returns the accounts that may act in a role now: their term is running, and they are not jailed.
 pub fn holders(state: State<'_>, role: ElectedRole) -> Answer<Vec<AccountId>> {
     WorkingState::after_tip(state)?.holders(role)
+}
+
+/// Returns the reviewers that decide on the declarations of `subject`, and how many of them must
+/// attest one.
+pub fn reviewers_of(state: State<'_>, subject: &AccountId) -> Answer<(Vec<AccountId>, u64)> {
+    WorkingState::after_tip(state)?.reviewers_of(subject)
+}
+
+/// Returns up to `limit` declarations that wait for the reviewers, ordered by account id.
+pub fn pending_declarations(
+    state: State<'_>,
+    limit: usize,
+) -> Answer<Vec<(AccountId, DeclarationRecord)>> {
+    // A key ends with the account and the kind of declaration.
+    let records = keyed::<21, _>(state, DeclarationRecord::PREFIX, &[], limit)?;
+    Ok(records
+        .into_iter()
+        .map(|([account @ .., _kind], record)| (AccountId(account), record))
+        .collect())
+}
+
+/// Returns whether a vote ends as soon as its result is certain.
+pub fn votes_end_early(state: State<'_>) -> Answer<bool> {
+    Ok(early_end::applies(&WorkingState::after_tip(state)?))
 }
 
 /// Returns a node's latest term as a validator. A private mesh has none.

@@ -1,14 +1,14 @@
 //! Queries for grid intensities, hosts' locations, emergencies and credit holders.
 
 use super::{
-    Answer, State, account, holders, keyed, network_kind, node, node_of_account, owned, regions,
-    tip, zone,
+    Answer, State, account, keyed, network_kind, node, node_of_account, owned, regions, tip, zone,
 };
 use crate::features::carbon::{CreditRecord, Intensity, IntensityRecord, Location};
-use crate::features::emergency::EmergencyRecord;
+use crate::features::emergency::{Emergency, EmergencyRecord};
 use crate::features::topology::NodeRecord;
 use crate::state::{decode_record, read};
 use crate::types::{AccountId, ElectedRole, Region, Zone};
+use crate::working::WorkingState;
 
 /// Maximum number of zones or regions in a list. Electricity Maps has about 350 zones.
 const PLACES_MAX: usize = 4_096;
@@ -54,20 +54,30 @@ pub fn emergency(state: State<'_>, region: Region) -> Answer<Option<EmergencyRec
     let Some(mut record) = stored else {
         return Ok(None);
     };
-    record.recount(&holders(state, ElectedRole::Oracle)?, tip(state)?.time);
+    let working = WorkingState::after_tip(state)?;
+    let oracles = working.holders(ElectedRole::Oracle)?;
+    record.recount(&working, &oracles, tip(state)?.time);
     Ok(Some(record))
+}
+
+/// Returns the number of oracles that must signal an emergency.
+pub fn signals_needed(state: State<'_>) -> Answer<u64> {
+    let working = WorkingState::after_tip(state)?;
+    let oracles = working.holders(ElectedRole::Oracle)?;
+    Ok(Emergency::signals_needed(&working, oracles.len()) as u64)
 }
 
 /// Like [`emergency`], for every region that has a record. A record is empty if none of its signals
 /// counts.
 pub fn emergencies(state: State<'_>) -> Answer<Vec<(Region, EmergencyRecord)>> {
-    let oracles = holders(state, ElectedRole::Oracle)?;
+    let working = WorkingState::after_tip(state)?;
+    let oracles = working.holders(ElectedRole::Oracle)?;
     let now = tip(state)?.time;
     let mut records = Vec::new();
     for (name, mut record) in
         keyed::<2, EmergencyRecord>(state, EmergencyRecord::PREFIX, &[], PLACES_MAX)?
     {
-        record.recount(&oracles, now);
+        record.recount(&working, &oracles, now);
         records.push((decode_record(&name, &name)?, record));
     }
     Ok(records)

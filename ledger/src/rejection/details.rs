@@ -50,7 +50,7 @@ tagged_enum! {
         46 TableEntries => "the number of table entries";
         47 Stock => "the quantity for sale";
         48 Quantity => "the quantity";
-        49 Royalty => "the royalty (only for a program, and never higher than before)";
+        49 Royalty => "the royalty (only for a program or a model, and never higher than before)";
         50 ParentShare => "a parent's share";
         51 ParentShares => "the sum of the parents' shares";
         52 Ancestors => "the number of listings from which the item is derived";

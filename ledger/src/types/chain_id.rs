@@ -26,7 +26,7 @@ impl ChainId {
     pub const TEST_WORD: &'static str = "testnet";
 
     /// Returns whether the chain calls itself a test network, as `harbour-testnet` does. One party
-    /// may run such a network. No rule of the ledger depends on this.
+    /// may run such a network, and its votes end as soon as their result is certain.
     pub fn is_test_network(&self) -> bool {
         self.as_str().rsplit('-').next() == Some(Self::TEST_WORD)
     }

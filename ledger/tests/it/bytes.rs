@@ -45,6 +45,7 @@ fn task_receipt(world: &World) -> TaskReceipt {
         energy_mj: 5,
         energy_method: EnergyMethod::Counters,
         intensity_mg_per_kwh: Some(6),
+        model: None,
         host: NodeId(9),
         agent: AgentId(10),
     };

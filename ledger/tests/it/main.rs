@@ -38,6 +38,7 @@ mod mandates;
 mod market;
 mod members;
 mod offences;
+mod one_party;
 mod overdraft;
 mod pricing;
 mod priority;

@@ -3,7 +3,7 @@
 use crate::common::economy::*;
 use crate::common::tasks::{PART, report, sum_report};
 use crate::common::{World, alice, bob, id_of, key, operator};
-use mesh30k_ledger::features::escrow::{MAX_RECEIPT_RUNS, TaskReport};
+use mesh30k_ledger::features::escrow::{MAX_RECEIPT_RUNS, ModelCalls, TaskReport};
 use mesh30k_ledger::features::governance::ProposalKind;
 use mesh30k_ledger::features::market::{Impact, Item};
 use mesh30k_ledger::features::policy::{PolicyChange, PolicyTarget};
@@ -234,6 +234,36 @@ fn number_of_runs_changes_the_impact_but_no_payment_or_rating() {
         assert_eq!(listed.impact.runs, u64::from(runs));
         assert_eq!(listing(&world, parent).impact.citations, u64::from(runs));
     }
+}
+
+#[test]
+fn host_pays_the_royalty_of_the_model_that_it_names() {
+    let mut world = world();
+    let model = |name, royalty_ppm| offer(Item::Model(content(name)), 0, 0, royalty_ppm);
+    let base = publish(&mut world, &key(3), model("base", 0));
+    let tuned = derived(model("tuned", 100_000), &[(base, 200_000)]);
+    let tuned = publish(&mut world, &key(4), tuned);
+    let tool = publish(&mut world, &key(4), program(100_000));
+
+    // Bob pays a price of 5,000, a premium of 1,000 and 476 for carbon, whatever the host names.
+    for (listing, expected) in [
+        (tuned, [-6_476, 4_500, 400, 100]),
+        (tool, [-6_476, 5_000, 0, 0]),
+        (Hash::ZERO, [-6_476, 5_000, 0, 0]),
+    ] {
+        let open = one_part(&world, PART);
+        let report = TaskReport {
+            model: Some(ModelCalls { listing, calls: 20 }),
+            ..report(0)
+        };
+        let paid = gains(&mut world, [bob(), key(1), key(4), key(3)], |world| {
+            settle(world, &bob(), open, report);
+        });
+        assert_eq!(paid, expected);
+    }
+    assert_eq!(listing(&world, tuned).impact.runs, 20);
+    assert_eq!(listing(&world, base).impact.citations, 20);
+    assert_eq!(listing(&world, tool).impact, Impact::default());
 }
 
 #[test]

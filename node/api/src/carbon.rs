@@ -170,6 +170,14 @@ pub struct CarbonAccount {
     pub credits: CreditRow,
 }
 
+/// One row of `GET /v1/carbon/declarations`: a declaration that waits for the reviewers. The list has
+/// at most 10,000 rows, the newest first.
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
+pub struct DeclarationRow {
+    pub account: AccountId,
+    pub record: DeclarationRecord,
+}
+
 /// The declarations that are in effect for a node.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct HostDeclarations {

@@ -260,6 +260,11 @@ pub struct ProposalEffects {
     /// Consequences that voters should know, one sentence each.
     pub warnings: Vec<String>,
     pub rules: Rules,
+    /// True if voting ends as soon as the result is certain.
+    pub ends_early: bool,
+    /// The account of an operator or a validator that holds so much of the voting power that all
+    /// others together cannot reach the quorum.
+    pub deciding_voter: Option<AccountId>,
     /// The deposit that the proposer would pay.
     pub deposit_uftns: Uftns,
     /// Numbers of up to 20 unsettled proposals that change the same thing, best supported first.

@@ -48,11 +48,12 @@ const CONSTITUTION: Constitution = Constitution {
 
 /// The parameters in which a test network differs from another public network.
 const TEST_PARAMETERS: [ParameterChange; 6] = [
-    // A further validator waits for the vote and the timelock.
+    // The founder may be asleep. A vote still ends as soon as its result is certain.
     ParameterChange {
         parameter: Parameter::VotingMs,
-        value: 10 * MINUTE_MS,
+        value: PERIOD_MS,
     },
+    // A further validator waits for the timelock.
     ParameterChange {
         parameter: Parameter::TimelockMs,
         value: MINUTE_MS,

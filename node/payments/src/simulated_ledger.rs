@@ -302,6 +302,7 @@ pub const fn receipt() -> TaskReceipt {
         energy_mj: 1,
         energy_method: EnergyMethod::Tdp,
         intensity_mg_per_kwh: None,
+        model: None,
         host: NodeId(2),
         agent: AgentId(1),
     };

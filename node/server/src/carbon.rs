@@ -3,15 +3,17 @@
 mod history;
 mod summary;
 
+use std::cmp::Reverse;
+
 use axum::Json;
 use axum::extract::State;
 use mesh30k_api::carbon::{
-    CarbonAccount, CarbonPage, CreditRow, CreditsAnswer, HostDeclarations, PageQuery, PurposeRow,
+    CarbonAccount, CarbonPage, CreditRow, CreditsAnswer, DeclarationRow, HostDeclarations,
+    PageQuery, PurposeRow,
 };
 use mesh30k_chain::LedgerReader;
 use mesh30k_ledger::features::accounts::Declaration;
 use mesh30k_ledger::features::carbon::CreditRecord;
-use mesh30k_ledger::features::governance::{ElectedRole, Endorsements};
 use mesh30k_ledger::query::{self, CarbonReport};
 use mesh30k_ledger::state::{StateError, StateRead};
 use mesh30k_ledger::types::{AccountId, Height, Purpose, Region};
@@ -24,6 +26,8 @@ use super::state::ApiState;
 
 /// Maximum number of accounts in the credits list.
 const CREDIT_ROWS: usize = 1_000;
+/// Maximum number of pending declarations in a list.
+const DECLARATION_ROWS: usize = 10_000;
 
 /// Returns one page of totals, starting at block `from`.
 pub(super) async fn report(
@@ -95,6 +99,22 @@ pub(super) async fn credits(
     ))
 }
 
+/// Returns the declarations that wait for the reviewers, the newest first.
+pub(super) async fn declarations(
+    State(state): State<ApiState>,
+) -> Result<Json<Vec<DeclarationRow>>, ApiError> {
+    let ledger = state.ledger().reader().clone();
+    let pending =
+        blocking(move || ledger.read(|state| query::pending_declarations(state, DECLARATION_ROWS)));
+    let mut pending = pending.await?.map_err(|error| ApiError::internal(&error))?;
+
+    pending.sort_by_key(|(_, record)| Reverse(record.declared_at));
+    let rows = pending
+        .into_iter()
+        .map(|(account, record)| DeclarationRow { account, record });
+    Ok(Json(rows.collect()))
+}
+
 /// Returns an account's declarations, both effective and pending, and its carbon credits.
 pub(super) async fn account(
     State(state): State<ApiState>,
@@ -135,8 +155,7 @@ fn account_of(state: &dyn StateRead, account: AccountId) -> Result<CarbonAccount
                 attested_until,
             })
         });
-    let mut reviewers = query::holders(state, ElectedRole::Reviewer)?;
-    reviewers.retain(|reviewer| *reviewer != account);
+    let (reviewers, needed) = query::reviewers_of(state, &account)?;
     let mut pending = Vec::new();
     // The lookup uses only the kind of a declaration, so the values are placeholders. Hardware is
     // never pending.
@@ -161,7 +180,7 @@ fn account_of(state: &dyn StateRead, account: AccountId) -> Result<CarbonAccount
         host: host.transpose()?,
         purposes: purposes.collect::<Result<_, StateError>>()?,
         pending,
-        needed: Endorsements::needed_of(reviewers.len()),
+        needed,
         credits: credit_row((
             account,
             query::credits(state, &account)?.unwrap_or_default(),

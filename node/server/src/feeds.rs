@@ -6,10 +6,9 @@ use axum::Json;
 use axum::extract::State;
 use mesh30k_api::feeds::{EmergencyRow, IntensityAnswer, IntensityFeed, ZoneFilter, ZoneIntensity};
 use mesh30k_ledger::features::carbon::{FRESH_MS, Intensity};
-use mesh30k_ledger::features::emergency::Emergency;
 use mesh30k_ledger::query;
 use mesh30k_ledger::state::{StateError, StateRead};
-use mesh30k_ledger::types::{ElectedRole, TimeMs, Zone};
+use mesh30k_ledger::types::{TimeMs, Zone};
 use mesh30k_runtime::clock;
 
 use super::extract::Params;
@@ -115,8 +114,7 @@ pub(super) async fn emergencies(
 ) -> Result<Json<Vec<EmergencyRow>>, ApiError> {
     let rows = state.ledger().reader().read(|state| {
         let now = query::tip(state)?.time;
-        let needed =
-            Emergency::signals_needed(query::holders(state, ElectedRole::Oracle)?.len()) as u64;
+        let needed = query::signals_needed(state)?;
         let rows = query::emergencies(state)?
             .into_iter()
             .flat_map(|(region, record)| {

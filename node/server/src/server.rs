@@ -148,6 +148,7 @@ fn ledger_routes() -> Routes {
         .route(routes::CARBON_CREDITS, carbon::credits)
         .route(routes::CARBON_SUMMARY, carbon::summary)
         .route(routes::CARBON_ACCOUNT, carbon::account)
+        .route(routes::DECLARATIONS, carbon::declarations)
         .route(routes::EMERGENCIES, feeds::emergencies)
 }
 

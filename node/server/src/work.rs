@@ -126,6 +126,7 @@ async fn chunk(
             Chunk {
                 head,
                 file: None,
+                listing: None,
                 bytes,
             },
         )

@@ -3,6 +3,7 @@
 //! launch prints.
 
 mod clocks;
+mod first_day;
 mod models;
 mod month;
 mod programs;
@@ -180,11 +181,13 @@ fn check_public_port(address: &str, join: &str) {
 /// Runs the guide's steps 3 and 4 of the handover. `keys` maps its placeholders to the successors'
 /// keys and accounts.
 fn hand_over(founder: &Person, newcomer: &Person, keys: &[(String, String)]) {
-    let id = founder.follows("gov propose operators", keys).unwrap();
+    // The founder's vote would end the voting, so the newcomer votes on another proposal.
+    let proposed = founder.shell.run_ok("gov propose text Handover");
+    let (id, _) = proposed["proposed ".len()..].split_once(':').unwrap();
     wait_until("the newcomer sees the proposal", OUTCOME_TIMEOUT, || {
         newcomer
             .client
-            .proposal(id)
+            .proposal(id.parse().unwrap())
             .map_err(|error| error.to_string())
     });
     assert!(
@@ -193,6 +196,8 @@ fn hand_over(founder: &Person, newcomer: &Person, keys: &[(String, String)]) {
             .run_ok(&format!("gov vote {id} no"))
             .contains("voted no")
     );
+
+    let id = founder.follows("gov propose operators", keys).unwrap();
     wait_until(
         "the last proposal is executed",
         OUTCOME_TIMEOUT,

@@ -53,6 +53,12 @@ fn members_need_no_keys_and_survive_move_and_restore() {
         0,
         &["Restart needed"],
     );
+    says(
+        &ana,
+        "gov carbon signal BD flood",
+        0,
+        &["emergency in BD until"],
+    );
     says(&ana, "node logs", 0, &["frozen", "thawed", "(drill): over"]);
     says(&ana, "invite --expires 40d", 2, &["at most 30 days"]);
     says(&ana, "invite --expires 30d", 0, &["This token admits"]);

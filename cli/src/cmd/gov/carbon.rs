@@ -12,6 +12,7 @@ use crate::cmd::market::carbon::declare::{AttestArgs, attest};
 use crate::exit::UsageError;
 use crate::output::from_now;
 use crate::render::Output;
+use crate::screen::duties::Duty;
 use crate::session::{NODE_KEY, Session};
 use crate::units;
 use crate::when::{MINUTE_MS, Span};
@@ -23,8 +24,8 @@ pub(crate) enum Carbon {
     Attest(AttestArgs),
     /// Signal an emergency in a country, or withdraw your signal (oracles only).
     ///
-    /// An emergency is in force while a majority of the oracles, and at least two, signal the same
-    /// kind.
+    /// An emergency is in force while a majority of the oracles signal the same kind. It takes at
+    /// least two, unless one party runs the network.
     #[command(after_help = "Examples:\n  \
         mesh30k gov carbon signal BD flood --duration 48h --key keys/account.key\n  \
         mesh30k gov carbon signal BD flood --remove --key keys/account.key")]
@@ -93,7 +94,7 @@ pub(crate) struct SignalArgs {
     /// Withdraw your signal.
     #[arg(long, conflicts_with = "duration")]
     remove: bool,
-    /// Key of an oracle or a guardian.
+    /// Key of an oracle.
     #[arg(long, default_value = NODE_KEY)]
     key: String,
 }
@@ -107,6 +108,23 @@ fn signal(session: &Session, args: &SignalArgs) -> Result<Output> {
         until,
     };
     session.execute(&args.key, Operation::SignalEmergency(op))
+}
+
+/// Returns the declarations that wait for the reviewers, each with the command that attests it.
+pub(super) fn declarations(session: &Session) -> Result<Output> {
+    let rows = session.client()?.call(routes::DECLARATIONS)?;
+    let mut out = Output::new(&rows);
+    if rows.is_empty() {
+        out.line("No declaration waits for the reviewers.");
+    }
+
+    let names = session.names();
+    for row in &rows {
+        let duty = Duty::attest(row, &names.of(&row.account));
+        out.line(duty.text);
+        out.line(format!("  {}", duty.command));
+    }
+    Ok(out)
 }
 
 /// Returns the active emergencies, and all unexpired signals.

@@ -38,6 +38,8 @@ enum Topic {
     Policy,
     /// The active climate emergencies and the signals for them
     Emergencies,
+    /// The declarations that wait for the reviewers
+    Declarations,
 }
 
 impl Info {
@@ -60,6 +62,7 @@ impl Info {
             (Topic::Operators, None) => seats::operators(session),
             (Topic::Policy, None) => lists::policy(session),
             (Topic::Emergencies, None) => carbon::emergencies(session),
+            (Topic::Declarations, None) => carbon::declarations(session),
         }
     }
 }

@@ -94,7 +94,7 @@ impl Details {
             .transpose()?;
         let effects = effects(session.client()?.simulate_proposal(kind.clone())?)?;
         // `note` keeps line breaks, and a change can contain untrusted text.
-        for text in &preview(&effects) {
+        for text in &preview(session, &effects) {
             note(visible(text));
         }
         let propose = Operation::Propose(Propose {
@@ -249,7 +249,7 @@ fn consequences(effects: &ProposalEffects) -> Vec<String> {
 }
 
 /// Describes the changes, and the rules under which a new proposal would open.
-fn preview(effects: &ProposalEffects) -> Vec<String> {
+fn preview(session: &Session, effects: &ProposalEffects) -> Vec<String> {
     let Rules {
         quorum_ppm,
         voting_ms,
@@ -262,17 +262,38 @@ fn preview(effects: &ProposalEffects) -> Vec<String> {
         "Track: {track}, which needs {}, and a turnout of {quorum}.",
         threshold(track)
     ));
+
+    lines.push(match effects.deciding_voter {
+        Some(account) => format!(
+            "Voters: {} decides, because the others cannot reach that turnout without its vote.",
+            session.names().of(&account)
+        ),
+        None if session.members().is_empty() => {
+            "Voters: every account, in proportion to its FTNS.".to_owned()
+        }
+        None => "Voters: every member has one vote.".to_owned(),
+    });
+
+    let early_end = if effects.ends_early {
+        " A vote ends as soon as its result is certain."
+    } else {
+        ""
+    };
     lines.push(format!(
-        "Timing: voting lasts {}, and the timelock {}.",
+        "Timing: voting lasts {}, and the timelock {}.{early_end}",
         SpanMs(*voting_ms),
         SpanMs(*timelock_ms)
     ));
-    if !effects.deposit_uftns.is_zero() {
-        let deposit = effects.deposit_uftns;
-        lines.push(format!(
-            "Deposit: {deposit}, refunded if the quorum is met and a tenth of the votes are yes."
-        ));
-    }
+
+    let deposit = effects.deposit_uftns;
+    lines.push(if deposit.is_zero() {
+        "Deposit: none, so a defeat costs nothing.".to_owned()
+    } else {
+        format!(
+            "Deposit: {deposit}. You lose it if the turnout is too low, or if less than a tenth of \
+             the votes are yes."
+        )
+    });
     lines
 }
 
@@ -313,7 +334,7 @@ pub(super) fn simulate(session: &Session, subject: &[String]) -> Result<Output> 
     match effects(simulation) {
         // An existing proposal keeps the rules under which it opened.
         Ok(effects) if existing.is_some() => out.lines(consequences(&effects)),
-        Ok(effects) => out.lines(preview(&effects)),
+        Ok(effects) => out.lines(preview(session, &effects)),
         Err(error) => out.fail(error),
     }
     Ok(out)

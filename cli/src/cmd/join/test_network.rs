@@ -79,15 +79,20 @@ fn propose(config: &Config, token: &SeatToken) -> Result<String> {
         "the token expired at {expires}, so the founder must print a new one"
     );
     let proposal = token.proposal(node, key);
-    let rules = match client.simulate_proposal(proposal.kind.clone())? {
-        ProposalSimulation::Succeeds(effects) => effects.rules,
+    let effects = match client.simulate_proposal(proposal.kind.clone())? {
+        ProposalSimulation::Succeeds(effects) => effects,
         ProposalSimulation::Fails { reason, .. } => bail!(reason),
     };
     let id = wallet
         .execute(Operation::Propose(proposal), FINAL_TIMEOUT)?
         .created
         .concat();
-    let wait = SpanMs(rules.voting_ms.saturating_add(rules.timelock_ms));
+    let voting_ms = if effects.ends_early && effects.deciding_voter.is_some() {
+        0
+    } else {
+        effects.rules.voting_ms
+    };
+    let wait = SpanMs(voting_ms.saturating_add(effects.rules.timelock_ms));
     let needs_partner = seats.validators.len() == 1 && seats.candidates.is_empty();
     let condition = if needs_partner {
         "it and a second candidate are"

@@ -12,7 +12,7 @@ use mesh30k_client::ClientError;
 use mesh30k_client::blobs::blob_ref;
 use mesh30k_ledger::features::market::{Content, Item, ListingTerms};
 use mesh30k_ledger::operation::{Operation, Parent, Publish, Unlist};
-use mesh30k_ledger::types::{CarbonMass, Hash, NodeId, Uftns, decimal};
+use mesh30k_ledger::types::{CarbonMass, Hash, NodeId, Uftns};
 use mesh30k_models::files::valid_name;
 use mesh30k_types::agent_name::AgentName;
 use mesh30k_types::blob::BlobRef;
@@ -25,6 +25,7 @@ use crate::exit::UsageError;
 use crate::published::{self, Published};
 use crate::render::Output;
 use crate::session::{NODE_KEY, Session};
+use crate::units::percentage;
 
 const HELP: &str = "Examples:
   mesh30k market offer model forecast/ --derived-from 5f0c:20%
@@ -402,15 +403,6 @@ fn file_name(path: &Path) -> String {
         .unwrap_or(path.as_os_str())
         .to_string_lossy()
         .into_owned()
-}
-
-/// Parses a percentage into ppm.
-fn percentage(text: &str) -> Result<u32, &'static str> {
-    let ppm = text
-        .strip_suffix('%')
-        .and_then(|number| decimal(number.trim_end(), 4).ok());
-    ppm.and_then(|ppm| u32::try_from(ppm).ok())
-        .ok_or("use a percentage, such as 5% or 0.25%")
 }
 
 fn parent(text: &str) -> Result<(String, u32), &'static str> {

@@ -10,6 +10,7 @@ use mesh30k_ledger::types::CarbonMass;
 use mesh30k_terminal::count;
 use mesh30k_types::agent_name::AgentName;
 
+use crate::cmd::model;
 use crate::output::{or_dash, percent};
 use crate::render::Output;
 use crate::session::Session;
@@ -126,10 +127,22 @@ fn write_page<T>(
     }
 }
 
+/// Looks up a listing by its id, or else by the name of its model.
+fn find(session: &Session, text: &str) -> Result<ListingRow> {
+    let client = session.client()?;
+    let error = match client.listing(text, None) {
+        Ok(row) => return Ok(row),
+        Err(error) => error,
+    };
+    match model::named(session, &client, text) {
+        Ok(Some(model)) => Ok(client.listing(&model.listing.to_string(), None)?),
+        _ => Err(error.into()),
+    }
+}
+
 /// Returns a listing. [`Output::line`] escapes the seller's text, including its line breaks.
 pub(super) fn show(session: &Session, id: &str) -> Result<Output> {
-    let client = session.client()?;
-    let row = client.listing(id, None)?;
+    let row = find(session, id)?;
     let mut out = Output::new(&row);
     let names = session.names();
     let Listing {
@@ -168,6 +181,17 @@ pub(super) fn show(session: &Session, id: &str) -> Result<Output> {
             "royalty",
             format!("{} of the price of each task", percent(terms.royalty_ppm)),
         ),
+        Item::Model(_) => {
+            let royalty = percent(terms.royalty_ppm);
+            field(
+                "royalty",
+                format!("{royalty} of the price of each call, paid by its host"),
+            );
+            field(
+                "runs",
+                "the hosts assert which file answers; nobody verifies it".to_owned(),
+            );
+        }
         Item::Agent(name) => field("call", call(session, name, &row.record)),
         _ => {}
     }

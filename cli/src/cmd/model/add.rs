@@ -17,6 +17,7 @@ use super::check::open_set;
 use super::download::{Checksum, Download, check_disks};
 use super::hub::{Hub, HubFile, HubModel, Projector, hub_address};
 use super::inspect::{Input, combine, inspect};
+use super::provenance::{Provenance, ProvenanceArgs};
 use super::publication::{Publication, listing_operation};
 use super::remove::check_may_close;
 use super::replace;
@@ -54,6 +55,8 @@ pub(crate) struct AddArgs {
     /// Do not download the repository's vision projector.
     #[arg(long, conflicts_with = "projector")]
     no_projector: bool,
+    #[command(flatten)]
+    provenance: ProvenanceArgs,
 }
 
 /// A model that is in the blob store.
@@ -68,12 +71,13 @@ struct Added {
 impl AddArgs {
     pub(super) fn run(self, session: &Session) -> Result<Output> {
         let node = session.home_node()?;
-        // A mistake in the set should show before a long transfer.
+        // A mistake in the set or in a parent should show before a long transfer.
         let set = self.check.as_deref().map(|set| open_set(session, set));
         let set = set.transpose()?;
+        let provenance = self.provenance.resolve(session, &node)?;
 
         let mut added = match hub_address(&self.source)? {
-            Some(address) => self.download(session, &node, &address)?,
+            Some(address) => self.download(session, &node, &address, &provenance)?,
             None => self.upload(session, &node)?,
         };
         added.header.licence = self.licence.clone().or(added.header.licence);
@@ -88,6 +92,7 @@ impl AddArgs {
             name: added.name,
             blob,
             is_directory: added.files.is_directory(),
+            provenance,
         };
 
         let holder = stored::named(session, &node, &publication.name)?;
@@ -102,6 +107,15 @@ impl AddArgs {
             (Some(holder), _)
                 if holder.blob == blob && holder.seller != account && !self.replace =>
             {
+                let advice = format!(
+                    "another member has added this file as {}, so its terms are fixed; remove \
+                     --derived-from and --royalty",
+                    holder.name
+                );
+                ensure!(
+                    publication.provenance == Provenance::default(),
+                    UsageError(advice)
+                );
                 publication.pin(&node, holder.listing, || Ok(()))?;
                 holder.clone()
             }
@@ -141,6 +155,12 @@ impl AddArgs {
             "Added {name}, {kind}, as listing {}: {bytes}, licence {licence}.",
             listing.short()
         ));
+        if publication.provenance != Provenance::default() {
+            out.hint(format_args!(
+                "`mesh30k market show {name}` shows its calls and its parents' shares. Each host \
+                 asserts which file it serves, and pays the royalty out of its price, if it has one."
+            ));
+        }
         match replaced {
             Some(old) => out.hint(format_args!(
                 "It replaces listing {}. New requests get the new file. To go back, run \
@@ -243,7 +263,13 @@ impl AddArgs {
         })
     }
 
-    fn download(&self, session: &Session, node: &ApiClient, address: &str) -> Result<Added> {
+    fn download(
+        &self,
+        session: &Session,
+        node: &ApiClient,
+        address: &str,
+        provenance: &Provenance,
+    ) -> Result<Added> {
         let hub = Hub::from_environment()?;
         let projector = match self.projector.as_deref() {
             Some(path) => Projector::Named(path),
@@ -264,6 +290,7 @@ impl AddArgs {
             BlobRef::of(source.as_bytes()),
             "no model has this name",
             String::new(),
+            provenance.clone(),
         )?;
         session.refuse_if_rejected(NODE_KEY, &trial)?;
         let checksums = files.try_map(|file| anyhow::Ok(file.sha256.clone()))?;

@@ -2,7 +2,7 @@
 
 use anyhow::{Context as _, Result, bail};
 use mesh30k_api::blobs::BlobPin;
-use mesh30k_client::ApiClient;
+use mesh30k_client::{ApiClient, ClientError};
 use mesh30k_ledger::features::market::{Content, Item, ListingTerms};
 use mesh30k_ledger::operation::{Operation, Publish};
 use mesh30k_ledger::types::{Hash, Uftns};
@@ -10,6 +10,7 @@ use mesh30k_models::files::{ModelListing, Stage};
 use mesh30k_tasks_core::models::candidate_name;
 use mesh30k_types::blob::BlobRef;
 
+use super::provenance::Provenance;
 use super::stored;
 use crate::cmd::node::blob::add_once;
 use crate::exit::UsageError;
@@ -24,6 +25,7 @@ pub(super) struct Publication {
     pub(super) is_directory: bool,
     /// The listing's description.
     pub(super) about: String,
+    pub(super) provenance: Provenance,
 }
 
 impl Publication {
@@ -72,7 +74,13 @@ impl Publication {
             )));
         }
 
-        let op = listing_operation(node, self.blob, &title, stage.describe(&self.about))?;
+        let provenance = match node.listing(&id.to_string(), None) {
+            Ok(row) => self.provenance.for_existing(&row.record)?,
+            Err(ClientError::Refused(problem)) if problem.status == 404 => self.provenance.clone(),
+            Err(error) => return Err(error.into()),
+        };
+        let about = stage.describe(&self.about);
+        let op = listing_operation(node, self.blob, &title, about, provenance)?;
         session.refuse_if_rejected(NODE_KEY, &op)?;
         self.pin(node, id, || {
             if let Some(outcome) = session.submit(NODE_KEY, op)?.and_then(|row| row.outcome) {
@@ -128,6 +136,7 @@ pub(super) fn listing_operation(
     blob: BlobRef,
     title: &str,
     about: String,
+    provenance: Provenance,
 ) -> Result<Operation> {
     let here = node
         .status()?
@@ -140,10 +149,10 @@ pub(super) fn listing_operation(
             about,
             price: Uftns::ZERO,
             stock: 0,
-            royalty_ppm: 0,
+            royalty_ppm: provenance.royalty_ppm.unwrap_or(0),
             node: Some(here),
         },
-        parents: Vec::new(),
+        parents: provenance.parents,
     }))
 }
 

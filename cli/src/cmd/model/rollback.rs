@@ -5,6 +5,7 @@ use anyhow::{Context as _, Result, ensure};
 use mesh30k_client::ApiClient;
 use mesh30k_models::files::{ModelListing, valid_name};
 
+use super::provenance::Provenance;
 use super::publication::Publication;
 use super::remove::check_may_close;
 use super::stored;
@@ -41,6 +42,7 @@ pub(super) fn run(session: &Session, name: &str) -> Result<Output> {
         blob: previous.blob,
         is_directory: previous.is_directory,
         about: record.terms.about,
+        provenance: Provenance::default(),
     };
     let model = publication.publish(session, &node, Some(&holder))?;
 

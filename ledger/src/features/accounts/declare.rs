@@ -53,7 +53,8 @@ pub struct Declare {
     JsonSchema,
 )]
 pub struct Attest {
-    /// The declaring account. Must not be the sender.
+    /// The declaring account. It may be the sender only if that is the one reviewer of a network that
+    /// one party runs.
     pub account: AccountId,
     /// The value to attest. Must match the pending declaration exactly.
     pub what: Declaration,

@@ -15,13 +15,14 @@ use crate::working::{Call, ExecError, WorkingState};
 /// Highest accepted intensity: 2 kg/kWh, 50 % above the most carbon-intensive grid on record.
 pub const MAX_INTENSITY_MG_PER_KWH: u64 = 2_000_000;
 const HOUR_MS: u64 = 3_600_000;
-/// No intensity rests on fewer reports, even if the other oracles' terms have ended.
+/// The floor of the oracles' majority for an intensity.
 const MIN_REPORTS: usize = 3;
 
 /// Reports a zone's carbon intensity. The sender must be an oracle. Once more than half of the
-/// oracles, and at least three, have fresh reports, the median of all oracles applies. An oracle
-/// without a report counts as confirming the previous value. The intensity can at most double or
-/// halve in an hour, which limits the harm of a faulty feed.
+/// oracles have fresh reports, the median of all oracles applies. It takes at least three reports,
+/// unless one party runs the network. An oracle without a report counts as confirming the previous
+/// value. The intensity can at most double or halve in an hour, which limits the harm of a faulty
+/// feed.
 #[derive(
     Debug,
     Clone,
@@ -101,7 +102,8 @@ impl ReportIntensity {
         } else {
             1
         };
-        let is_enough = !needs_majority || record.reports.len() >= majority.max(MIN_REPORTS);
+        let is_enough =
+            !needs_majority || record.reports.len() >= working.majority(oracles.len(), MIN_REPORTS);
         let median_mg_per_kwh = if is_enough {
             Some(update(&mut record, now, table_mg_per_kwh, majority))
         } else {

@@ -15,9 +15,9 @@ pub const MAX_EMERGENCY_MS: u64 = 7 * 24 * 3_600 * 1_000;
 /// Signals an emergency in a region, and replaces the sender's earlier signal. The sender must be
 /// an oracle.
 ///
-/// An emergency is active while the signals of more than half of the current oracles, and at least
-/// two, cover the current time. A minority can therefore neither declare an emergency, nor shorten
-/// one that a majority supports.
+/// An emergency is active while the signals of more than half of the current oracles cover the
+/// current time. A minority can therefore neither declare an emergency, nor shorten one that a
+/// majority supports. It takes at least two signals, unless one party runs the network.
 #[derive(
     Debug,
     Clone,
@@ -86,11 +86,11 @@ impl SignalEmergency {
             .or_default()
             .signals
             .insert(call.account, self.until.unwrap_or(now));
-        record.recount(&oracles, now);
+        record.recount(working, &oracles, now);
         let emergency = record.0.get(&self.kind);
         let signals = emergency.map_or(0, |emergency| emergency.signals.len()) as u64;
         let until = emergency.and_then(|emergency| emergency.until);
-        let needed = Emergency::signals_needed(oracles.len()) as u64;
+        let needed = Emergency::signals_needed(working, oracles.len()) as u64;
         if record.0.is_empty() {
             working.remove(key);
         } else {

@@ -5,11 +5,11 @@ use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
 use crate::defence::Defence;
-use crate::features::governance::majority_of;
 use crate::state::keyspace::key;
 use crate::types::{AccountId, Disaster, Region, TimeMs};
+use crate::working::WorkingState;
 
-/// No emergency rests on one oracle, even if the other oracles' terms have ended.
+/// The floor of the oracles' majority for an emergency.
 const MIN_SIGNALS: usize = 2;
 
 /// Maps each kind of disaster to its state in one region. The kinds are independent.
@@ -43,8 +43,13 @@ impl EmergencyRecord {
 
     /// Drops expired signals and those of former oracles, and derives the end of each emergency
     /// from the rest.
-    pub(crate) fn recount(&mut self, oracles: &[AccountId], now: TimeMs) {
-        let rank = Emergency::signals_needed(oracles.len()).saturating_sub(1);
+    pub(crate) fn recount(
+        &mut self,
+        working: &WorkingState<'_>,
+        oracles: &[AccountId],
+        now: TimeMs,
+    ) {
+        let rank = Emergency::signals_needed(working, oracles.len()).saturating_sub(1);
         for emergency in self.0.values_mut() {
             emergency
                 .signals
@@ -65,11 +70,10 @@ impl EmergencyRecord {
 }
 
 impl Emergency {
-    /// Returns the number of signals that an emergency needs: more than half of the oracles, and at
-    /// least 2.
-    pub fn signals_needed(oracles: usize) -> usize {
+    /// Returns the number of signals that an emergency needs.
+    pub(crate) fn signals_needed(working: &WorkingState<'_>, oracles: usize) -> usize {
         if Defence::EmergencyMajority.is_on() {
-            majority_of(oracles).max(MIN_SIGNALS)
+            working.majority(oracles, MIN_SIGNALS)
         } else {
             1
         }

@@ -25,5 +25,5 @@ pub use mandate::{MAX_MANDATE_MS, Mandate, MandateTerms};
 pub use mandate_record::MandateRecord;
 pub use record::{CLOSED_ESCROW_MS, Escrow, EscrowStatus, MAX_ESCROW_MS, MAX_PARTS};
 pub use task_receipt::{
-    EnergyMethod, FUEL_PER_UNIT, MAX_RECEIPT_RUNS, TaskReceipt, TaskReport, task_units,
+    EnergyMethod, FUEL_PER_UNIT, MAX_RECEIPT_RUNS, ModelCalls, TaskReceipt, TaskReport, task_units,
 };

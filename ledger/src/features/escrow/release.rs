@@ -8,9 +8,10 @@ use thiserror::Error;
 use super::close::{close, refund};
 use super::own::managed_open_escrow;
 use super::{Escrow, EscrowStatus, MAX_RECEIPT_RUNS, TaskReceipt, TaskReport, mandate_record};
+use crate::defence::Defence;
 use crate::features::carbon::report_intensity::MAX_INTENSITY_MG_PER_KWH;
 use crate::features::carbon::{Footprint, counted_energy_mj, credits, estimated_energy_mj};
-use crate::features::market::revenue::pay_runs;
+use crate::features::market::revenue::{pay_model_calls, pay_runs};
 use crate::features::members::WorkTotals;
 use crate::features::pricing::{ChargeTerms, Price, PriceInput, price};
 use crate::features::topology::{AgentRecord, NodeRecord};
@@ -236,8 +237,8 @@ fn assess(
     })
 }
 
-/// Moves a part's price to its host, the funds and the program's sellers, and returns the rest of
-/// the part's funds to the opener.
+/// Moves a part's price to its host, the funds and the sellers of its program or model, and returns
+/// the rest of the part's funds to the opener.
 fn pay(
     working: &mut WorkingState<'_>,
     escrow: &Escrow,
@@ -262,6 +263,20 @@ fn pay(
     if let Some(listing) = &escrow.listing {
         let parties = (&escrow.opener, &released.worker);
         pay_runs(working, listing, parties, price, report.runs)?;
+    }
+    if let Some(model) = report.model {
+        let payer = if Defence::HostPaysRoyalty.is_on() {
+            &released.worker
+        } else {
+            &escrow.opener
+        };
+        pay_model_calls(
+            working,
+            &model.listing,
+            model.calls.into(),
+            payer,
+            price.base,
+        )?;
     }
 
     refund(working, escrow, released.returned)?;

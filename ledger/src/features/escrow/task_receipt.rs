@@ -71,6 +71,28 @@ impl EnergyMethod {
     }
 }
 
+/// Calls that a host has answered with a listed model. The host asserts this: the ledger cannot see
+/// which file has answered.
+#[derive(
+    Debug,
+    Clone,
+    Copy,
+    PartialEq,
+    Eq,
+    BorshSerialize,
+    BorshDeserialize,
+    Serialize,
+    Deserialize,
+    JsonSchema,
+)]
+pub struct ModelCalls {
+    /// The listing of the model's file. The ledger ignores any other id, so that a host cannot make
+    /// its requester's payment fail.
+    pub listing: Hash,
+    /// The number of calls that have begun since the last payment. It moves no money.
+    pub calls: u32,
+}
+
 /// A report on one run of a task's part, or on the sums of several runs. The host and the agent
 /// both sign it.
 #[derive(
@@ -119,6 +141,8 @@ pub struct TaskReport {
     /// The host's live reading of its grid's intensity in milligrams of CO2e per kilowatt-hour, if
     /// it has a feed. On a public network it is reported, but moves no money.
     pub intensity_mg_per_kwh: Option<u64>,
+    /// The listed model that produced the tokens. The host pays its royalty out of `price`.
+    pub model: Option<ModelCalls>,
     /// The node that ran the part.
     pub host: NodeId,
     /// The agent that ran the part.

@@ -5,16 +5,17 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
-use super::{FaucetPeriod, FaucetRecord};
+use super::{FaucetPeriod, FaucetRecord, access_claim, access_fund};
 use crate::features::topology::index;
 use crate::movement::Reason;
-use crate::parameters::Parameter;
+use crate::parameters::{Parameter, Parameters};
 use crate::rejection::Rejection;
 use crate::types::{PERIOD_MS, TimeMs, Uftns, period_of};
 use crate::working::{Call, ExecError, WorkingState};
 
 /// Pays `faucet_amount_uftns` from the treasury to the sender. The sender needs a node, and may
-/// claim once a day.
+/// claim once a day. An account that is attested to be in a vulnerable country gets twice as much,
+/// and a fifth of the daily cap is reserved for such accounts.
 #[derive(
     Debug,
     Clone,
@@ -55,7 +56,7 @@ impl ClaimFaucet {
         working: &mut WorkingState<'_>,
         call: &Call,
     ) -> Result<FaucetClaimed, ExecError> {
-        let amount = working
+        working
             .chain
             .parameters
             .faucet_amount()
@@ -73,17 +74,21 @@ impl ClaimFaucet {
         if working.read(&key)? == Some(FaucetRecord { period }) {
             return Err(Rejection::FaucetAlreadyClaimed { next }.into());
         }
-        let today = working
+
+        let mut today = working
             .read::<FaucetPeriod>(FaucetPeriod::KEY)?
-            .filter(|last| last.period == period);
-        let paid = today
-            .map_or(Uftns::ZERO, |today| today.paid)
-            .checked_add(amount)
-            .ok_or(Rejection::AmountOverflow)?;
-        let cap = Uftns(working.parameter(Parameter::FaucetPerPeriod));
-        if paid > cap {
-            return Err(Rejection::FaucetCapReached { cap, next }.into());
-        }
+            .filter(|last| last.period == period)
+            .unwrap_or(FaucetPeriod {
+                period,
+                paid: Uftns::ZERO,
+                paid_to_others: Uftns::ZERO,
+            });
+        let vulnerable_list = working.regions()?.vulnerable_list;
+        let is_vulnerable = working
+            .attested_region(&call.account)?
+            .is_some_and(|region| vulnerable_list.contains(&region));
+        let amount = take_claim(&mut today, &working.chain.parameters, is_vulnerable, next)?;
+
         let treasury = &mut working.globals_mut().totals.treasury;
         *treasury = treasury.checked_sub(amount).ok_or(Rejection::FaucetEmpty {
             amount,
@@ -91,10 +96,38 @@ impl ClaimFaucet {
         })?;
         working.credit(&call.account, amount, Reason::Faucet)?;
         working.write(key, &FaucetRecord { period });
-        working.write(FaucetPeriod::KEY.to_vec(), &FaucetPeriod { period, paid });
+        working.write(FaucetPeriod::KEY.to_vec(), &today);
         Ok(FaucetClaimed {
             amount,
             balance: working.account_mut(&call.account)?.balance,
         })
     }
+}
+
+/// Adds one claim to today's totals, and returns its amount. `next` is the start of the next day.
+fn take_claim(
+    today: &mut FaucetPeriod,
+    parameters: &Parameters,
+    is_vulnerable: bool,
+    next: TimeMs,
+) -> Result<Uftns, Rejection> {
+    let usual = Uftns(parameters.get(Parameter::FaucetAmount));
+    let cap = Uftns(parameters.get(Parameter::FaucetPerPeriod));
+    let left = cap.saturating_sub(today.paid);
+    if left < usual {
+        return Err(Rejection::FaucetCapReached { cap, next });
+    }
+
+    let amount = if is_vulnerable {
+        access_claim(parameters).min(left)
+    } else {
+        let cap = cap.saturating_sub(access_fund(parameters));
+        if cap.saturating_sub(today.paid_to_others) < usual {
+            return Err(Rejection::FaucetCapReached { cap, next });
+        }
+        today.paid_to_others = today.paid_to_others.saturating_add(usual);
+        usual
+    };
+    today.paid = today.paid.saturating_add(amount);
+    Ok(amount)
 }

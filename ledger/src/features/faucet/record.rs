@@ -31,7 +31,10 @@ impl FaucetRecord {
 pub(crate) struct FaucetPeriod {
     /// The day, in block time, counted from 1970.
     pub(crate) period: u64,
+    /// The sum of all claims.
     pub(crate) paid: Uftns,
+    /// The part of `paid` that went to accounts outside the vulnerable countries.
+    pub(crate) paid_to_others: Uftns,
 }
 
 impl FaucetPeriod {

@@ -6,14 +6,14 @@ use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 use std::fmt;
 
-use super::majority_of;
 use crate::defence::Defence;
 use crate::rejection::{Done, Rejection, SelfAction};
+use crate::state::StateError;
 use crate::types::{AccountId, ElectedRole};
 use crate::working::{ExecError, WorkingState};
 
-/// No decision rests on one person, even if the other reviewers' terms have ended.
-const MIN_ENDORSEMENTS: u64 = 2;
+/// The floor of the reviewers' majority.
+const MIN_ENDORSEMENTS: usize = 2;
 
 /// How many reviewers support a declaration or an award.
 #[derive(
@@ -31,23 +31,12 @@ const MIN_ENDORSEMENTS: u64 = 2;
 pub struct Endorsements {
     /// Number of current reviewers that have endorsed it.
     pub found: u64,
-    /// More than half of the current reviewers, not counting the account that benefits, and at
-    /// least 2.
+    /// More than half of the current reviewers, not counting the account that benefits. It is
+    /// at least 2, unless one party runs the network.
     pub needed: u64,
 }
 
 impl Endorsements {
-    /// Returns the number of endorsements needed, given the number of reviewers other than the
-    /// account that benefits.
-    pub fn needed_of(reviewers: usize) -> u64 {
-        let majority = if Defence::ReviewerMajority.is_on() {
-            majority_of(reviewers) as u64
-        } else {
-            0
-        };
-        majority.max(MIN_ENDORSEMENTS)
-    }
-
     /// Returns whether enough reviewers have endorsed it.
     pub const fn is_majority(&self) -> bool {
         self.found >= self.needed
@@ -65,6 +54,25 @@ impl fmt::Display for Endorsements {
 }
 
 impl WorkingState<'_> {
+    /// Returns the reviewers that decide on something that benefits `subject`, and how many of them
+    /// must endorse it. The subject has no vote, unless it is the only reviewer and one suffices.
+    pub(crate) fn reviewers_of(
+        &self,
+        subject: &AccountId,
+    ) -> Result<(Vec<AccountId>, u64), StateError> {
+        let mut reviewers = self.holders(ElectedRole::Reviewer)?;
+        if reviewers.len() > 1 || self.majority(1, MIN_ENDORSEMENTS) > 1 {
+            reviewers.retain(|account| account != subject);
+        }
+
+        let needed = if Defence::ReviewerMajority.is_on() {
+            self.majority(reviewers.len(), MIN_ENDORSEMENTS)
+        } else {
+            MIN_ENDORSEMENTS
+        };
+        Ok((reviewers, needed as u64))
+    }
+
     /// Adds `reviewer` to the endorsers of something that benefits `subject`, and drops former
     /// reviewers.
     pub(crate) fn endorse(
@@ -74,16 +82,16 @@ impl WorkingState<'_> {
         subject: &AccountId,
     ) -> Result<Endorsements, ExecError> {
         self.must_hold(ElectedRole::Reviewer, reviewer)?;
-        if reviewer == subject {
+        let (reviewers, needed) = self.reviewers_of(subject)?;
+        if !reviewers.contains(reviewer) {
             return Err(Rejection::SelfReference(SelfAction::Endorse).into());
         }
-        let mut others = self.holders(ElectedRole::Reviewer)?;
-        others.retain(|account| account != subject);
-        endorsers.retain(|account| others.contains(account));
+
+        endorsers.retain(|account| reviewers.contains(account));
         let is_new = endorsers.insert(*reviewer);
         let endorsements = Endorsements {
             found: endorsers.len() as u64,
-            needed: Endorsements::needed_of(others.len()),
+            needed,
         };
         // A repeated endorsement is useful only if other reviewers have left since, so that fewer
         // are needed.

@@ -1,13 +1,11 @@
-//! Voting in a private mesh. Each member has one vote, and voting ends as soon as the result is
-//! certain.
+//! Voting in a private mesh. Each member has one vote.
 //!
 //! The electorate is the members at the end of the block that opens the proposal, minus those
 //! removed since.
 
 use std::collections::BTreeMap;
 
-use super::count::Count;
-use super::{Choice, Proposal, ProposalKind, ProposalStatus, VoteRecord, lifecycle};
+use super::{Proposal, ProposalKind, ProposalStatus, VoteRecord, early_end, lifecycle};
 use crate::features::members::MemberRecord;
 use crate::records::Due;
 use crate::rejection::{Limit, Rejection};
@@ -70,36 +68,6 @@ pub(super) fn check_room(
     }
 }
 
-/// Ends the voting now if the missing votes cannot change the result. The next block then counts
-/// the votes.
-pub(super) fn end_if_certain(
-    working: &mut WorkingState<'_>,
-    proposal: &mut Proposal,
-) -> Result<(), StateError> {
-    // The number of members bounds this count.
-    let mut count = Count::default();
-    let mut steps = usize::MAX;
-    count.run(working, proposal, &mut steps)?;
-    let missing = proposal.total_power.saturating_sub(count.tally.turnout());
-    let passes_with = |choice, votes| {
-        let mut tally = count.tally;
-        tally.add(choice, votes, 0);
-        proposal.verdict(&tally).is_ok()
-    };
-    let passes = passes_with(Choice::Abstain, 0);
-    if Choice::ALL
-        .iter()
-        .all(|choice| passes_with(*choice, missing) == passes)
-    {
-        lifecycle::unschedule(working, proposal);
-        proposal.voting_ends = working.now;
-        proposal.was_passing = Some(passes);
-        working.schedule(proposal.voting_ends, &Due::VotingEnds(proposal.id));
-        working.store_proposal(proposal);
-    }
-    Ok(())
-}
-
 /// Takes a removed member out of the electorate of every open proposal, and discards its votes.
 pub(crate) fn withdraw(
     working: &mut WorkingState<'_>,
@@ -113,7 +81,7 @@ pub(crate) fn withdraw(
             working.remove(VoteRecord::key(id, &member.account));
             proposal.total_power = proposal.total_power.saturating_sub(1);
             working.store_proposal(&proposal);
-            end_if_certain(working, &mut proposal)?;
+            early_end::end_if_certain(working, &mut proposal, None)?;
         }
     }
     Ok(())

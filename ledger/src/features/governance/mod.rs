@@ -15,6 +15,7 @@
 //! | `propose`, `vote`, `delegation`, `findings` | what participants do |
 //! | `power`, `count`, `tally` | who has how much power, and how it is added up |
 //! | `lifecycle` | what the ledger does when a deadline arrives |
+//! | `early_end` | ending a vote whose result is certain |
 //! | `kinds` | the changes, each with its checks |
 //! | `guardians`, `emergency` | what two thirds of the guardians may do without a vote |
 //! | `roles`, `terms`, `elections` | who holds an office, and for how long |
@@ -33,6 +34,7 @@ mod choice;
 mod constitution;
 pub(crate) mod count;
 pub(crate) mod delegation;
+pub(crate) mod early_end;
 pub(crate) mod elections;
 pub(crate) mod emergency;
 mod endorsements;

@@ -37,6 +37,14 @@ pub(crate) fn own(
     }))
 }
 
+/// Returns the highest bonus that a voter can have on a proposal, in ppm.
+pub(super) fn max_bonus_ppm(working: &WorkingState<'_>, proposal: &Proposal) -> u64 {
+    if proposal.track == Track::Constitutional || working.kind().is_membership_closed() {
+        return 0;
+    }
+    share(PPM.saturating_add(SERVICE_BONUS_PPM), ROLE_FACTOR_PPM).saturating_sub(PPM)
+}
+
 /// Returns the bonus on a voter's own tokens, in ppm. It rewards an office, and the days on which
 /// the voters of a sector saw the account's node online.
 pub(super) fn bonus_ppm(
@@ -44,10 +52,7 @@ pub(super) fn bonus_ppm(
     proposal: &Proposal,
     voter: &AccountId,
 ) -> Result<u64, StateError> {
-    if proposal.track == Track::Constitutional
-        || working.kind().is_membership_closed()
-        || working.jailed_until(voter)?.is_some()
-    {
+    if max_bonus_ppm(working, proposal) == 0 || working.jailed_until(voter)?.is_some() {
         return Ok(0);
     }
     let mut holds_office = working

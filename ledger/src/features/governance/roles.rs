@@ -15,6 +15,27 @@ pub(crate) const fn majority_of(holders: usize) -> usize {
 }
 
 impl WorkingState<'_> {
+    /// Returns how many of the `holders` of a role must agree: more than half, and at least `floor`.
+    ///
+    /// The floor keeps a decision from resting on the last holder whose term has not ended. It does
+    /// not apply while one party runs the network, because that party appoints all holders anyway.
+    pub(crate) fn majority(&self, holders: usize, floor: usize) -> usize {
+        if self.is_run_by_one_party() {
+            majority_of(holders)
+        } else {
+            majority_of(holders).max(floor)
+        }
+    }
+
+    /// Returns whether this is a private mesh, or a test network that has not been handed over: one
+    /// key is enough to act for its operators, or it has one validator.
+    fn is_run_by_one_party(&self) -> bool {
+        let chain = &self.chain;
+        let has_sole_power = chain.operators.threshold == 1 || chain.validators.len() == 1;
+        self.kind().is_membership_closed()
+            || chain.context.chain.is_test_network() && has_sole_power
+    }
+
     /// Returns whether an account currently holds a role. A jailed account holds none.
     pub(crate) fn holds(&self, role: ElectedRole, account: &AccountId) -> Result<bool, StateError> {
         let term: Option<TermRecord> = self.read(&TermRecord::key(Office::Role(role, *account)))?;

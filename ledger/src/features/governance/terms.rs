@@ -15,7 +15,7 @@ use crate::records::Due;
 use crate::rejection::Rejection;
 use crate::state::keyspace::{self, key};
 use crate::state::{StateError, decode_record};
-use crate::types::{ElectedRole, NodeId, TimeMs};
+use crate::types::{AccountId, ElectedRole, NodeId, TimeMs};
 use crate::working::leap::Leap;
 use crate::working::{ExecError, WorkingState};
 
@@ -243,6 +243,17 @@ pub(crate) fn end(working: &mut WorkingState<'_>, office: Office) -> Result<(), 
                 ..term
             },
         );
+    }
+    Ok(())
+}
+
+/// Ends all roles of an account now.
+pub(crate) fn end_roles(
+    working: &mut WorkingState<'_>,
+    account: AccountId,
+) -> Result<(), StateError> {
+    for &role in ElectedRole::ALL {
+        end(working, Office::Role(role, account))?;
     }
     Ok(())
 }

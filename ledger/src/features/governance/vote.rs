@@ -5,7 +5,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
-use super::{Choice, MAX_VOTE_REASON_BYTES, VoteRecord, delegation, equal_votes, power, text};
+use super::{Choice, MAX_VOTE_REASON_BYTES, VoteRecord, delegation, early_end, power, text};
 use crate::rejection::{Field, Rejection, within};
 use crate::types::{NetworkKind, ProposalId, Uftns};
 use crate::working::{Call, ExecError, WorkingState};
@@ -105,9 +105,7 @@ impl Vote {
                 bonus_ppm,
             },
         );
-        if working.kind().is_membership_closed() {
-            equal_votes::end_if_certain(working, &mut proposal)?;
-        }
+        early_end::after_vote(working, &mut proposal, voter, own)?;
         Ok(Voted {
             proposal: self.proposal,
             weight: Uftns(own),

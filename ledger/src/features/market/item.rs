@@ -23,7 +23,7 @@ use crate::types::{AccountId, Hash};
 )]
 #[serde(rename_all = "snake_case")]
 pub enum Item {
-    /// A model. It is free.
+    /// A model. A copy is free, but a host that charges for its answers pays the listing's royalty.
     Model(Content),
     /// A data set. It is free.
     Data(Content),

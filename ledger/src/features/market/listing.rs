@@ -61,8 +61,8 @@ pub struct ListingTerms {
     pub price: Uftns,
     /// The quantity that is left for sale. 0 unless the item is divisible.
     pub stock: u64,
-    /// The royalty on each task that runs the program, in ppm of the base price: at most 20 %. It
-    /// can be lowered but not raised. 0 unless the item is a program.
+    /// The royalty on each run of a program or call to a model, in ppm of the base price: at most
+    /// 20 %. It can be lowered but not raised. 0 for other items.
     pub royalty_ppm: u32,
     /// The node that delivers a model, data set or program. Ignored for other items.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -107,7 +107,8 @@ pub struct Payee {
 pub struct Impact {
     /// Number of accounts that have bought the item or paid for a task with it.
     pub buyers: u64,
-    /// Number of paid runs of the program or calls to the agent, as their hosts have stated it.
+    /// Number of paid runs of the program, or of calls to the agent or the model, as their hosts
+    /// have stated it. A model also counts free calls, and those of its seller.
     pub runs: u64,
     /// Number of sales and runs of the listings that are derived from this one.
     pub citations: u64,

@@ -24,7 +24,7 @@ pub const MAX_ROYALTY_PPM: u64 = 200_000;
 /// Maximum number of earlier listings that share the revenue of a derived one.
 pub const MAX_PAYEES: u64 = 8;
 /// Maximum share of a listing's revenue that goes to its parents.
-const MAX_PARENTS_PPM: u64 = 500_000;
+pub const MAX_PARENTS_PPM: u64 = 500_000;
 const MAX_AGENT_NAME_BYTES: u64 = 32;
 
 /// Offers an item, or changes the terms of the sender's listing for it and reopens that listing. A
@@ -218,14 +218,18 @@ impl Publish {
             is_divisible.into(),
             max_if(has_price, u64::MAX),
         )?;
-        // Buyers of a program pay the royalty without being asked again, so it must not rise.
+        // A program's buyers and a model's hosts pay without being asked again, so the royalty must
+        // not rise.
         let max_royalty_ppm =
             before.map_or(MAX_ROYALTY_PPM, |before| before.terms.royalty_ppm.into());
         within(
             Field::Royalty,
             terms.royalty_ppm.into(),
             0,
-            max_if(matches!(item, Item::Program(_)), max_royalty_ppm),
+            max_if(
+                matches!(item, Item::Program(_) | Item::Model(_)),
+                max_royalty_ppm,
+            ),
         )?;
         let may_have_parents = before.is_none() && item.content().is_some();
         within(

@@ -70,6 +70,31 @@ pub(crate) fn pay_runs(
     Ok(())
 }
 
+/// Counts `calls` as runs of a model and as citations of its parents, and pays the model's royalty
+/// on `income` from the account `host`. Does nothing unless `id` is the listing of a model.
+pub(crate) fn pay_model_calls(
+    working: &mut WorkingState<'_>,
+    id: &Hash,
+    calls: u64,
+    host: &AccountId,
+    income: Uftns,
+) -> Result<(), ExecError> {
+    let listing: Option<Listing> = working.read(&Listing::key(id))?;
+    let Some(mut listing) = listing.filter(|it| matches!(it.item, Item::Model(_))) else {
+        return Ok(());
+    };
+
+    let royalty = income.share(listing.terms.royalty_ppm.into());
+    if !royalty.is_zero() {
+        working.debit(host, royalty, Reason::Royalty)?;
+    }
+    distribute(working, &mut listing, royalty, Reason::Royalty, calls)?;
+
+    listing.impact.runs = listing.impact.runs.saturating_add(calls);
+    working.write(Listing::key(id), &listing);
+    Ok(())
+}
+
 /// Credits revenue to the listing's payees, rounded down, and the rest to its seller. Each payee
 /// also gets `citations`. The caller stores the listing.
 pub(super) fn distribute(

@@ -9,9 +9,10 @@ use super::{Usage, WorkTotals};
 use crate::features::carbon::report_intensity::MAX_INTENSITY_MG_PER_KWH;
 use crate::features::carbon::{Footprint, counted_energy_mj};
 use crate::features::escrow::EnergyMethod;
+use crate::features::market::revenue::pay_model_calls;
 use crate::features::topology::{NodeRecord, index};
 use crate::rejection::{Field, Rejection, within};
-use crate::types::{AgentId, NodeId, Purpose};
+use crate::types::{AgentId, Hash, NodeId, Purpose, Uftns};
 use crate::working::{Call, ExecError, WorkingState};
 
 /// Adds a batch of parts that one host ran for the sender to the usage of both, and to the carbon
@@ -55,6 +56,8 @@ pub struct RecordFreeWork {
     pub energy_mj: u64,
     /// The host's live reading of its grid's intensity in mg/kWh, if it has a feed.
     pub intensity_mg_per_kwh: Option<u64>,
+    /// The listing of the model that has answered. Each part counts as one of its runs.
+    pub model: Option<Hash>,
     /// The emissions of verification runs, retries and hedged parts, in micrograms of CO2e. Only
     /// the carbon report uses it.
     pub extra_ug: u64,
@@ -157,6 +160,9 @@ impl RecordFreeWork {
             },
         );
         working.count_usage(&requester, &host.account, &work)?;
+        if let Some(listing) = &self.model {
+            pay_model_calls(working, listing, parts, &host.account, Uftns::ZERO)?;
+        }
         Ok(FreeWorkRecorded {
             host: host.id,
             parts,

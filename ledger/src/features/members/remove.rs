@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
 use super::{InvitationRecord, MemberRecord, operators};
-use crate::features::governance::equal_votes;
+use crate::features::governance::{equal_votes, terms};
 use crate::features::topology::{NodeRecord, index, leave};
 use crate::finality::ValidatorSet;
 use crate::rejection::{Done, Rejection};
@@ -17,7 +17,7 @@ use crate::working::{Call, ExecError, WorkingState};
 /// Removes a member from a private mesh, with its node and agents. An operator or the member itself
 /// may send it.
 ///
-/// The member at once loses its operator key, its votes on open proposals and the invitations whose
+/// The member at once loses its operator key, its roles, its open votes and the invitations whose
 /// tokens it knows. A validator keeps its node until an epoch begins without it, because the ledger
 /// needs its signatures until then.
 ///
@@ -167,6 +167,7 @@ fn revoke_rights(working: &mut WorkingState<'_>, member: &MemberRecord) -> Resul
         }
     }
     equal_votes::withdraw(working, member)?;
+    terms::end_roles(working, member.account)?;
     operators::remove_operator(working, &member.account_key);
     Ok(())
 }

@@ -138,6 +138,7 @@ pub const fn free_batch() -> RecordFreeWork {
         wall_us: 5,
         energy_mj: 6,
         intensity_mg_per_kwh: Some(360_000),
+        model: None,
         extra_ug: 0,
         submitter: None,
     }

@@ -98,6 +98,7 @@ pub fn report(part: u32) -> TaskReport {
         energy_mj: 90_000,
         energy_method: EnergyMethod::Tdp,
         intensity_mg_per_kwh: Some(380_000),
+        model: None,
         host: NodeId(1),
         agent: AgentId(1),
     }

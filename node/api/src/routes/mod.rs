@@ -566,6 +566,8 @@ routes! {
     /// Get an account's declarations and carbon credits
     CARBON_ACCOUNT: GET "/v1/carbon/accounts/{account}", ReadMesh,
         at AccountId => carbon::CarbonAccount;
+    /// List the declarations that wait for the reviewers
+    DECLARATIONS: GET "/v1/carbon/declarations", ReadMesh => Vec<carbon::DeclarationRow>;
     /// List emergencies and their signals
     EMERGENCIES: GET "/v1/carbon/emergencies", ReadMesh => Vec<feeds::EmergencyRow>;
 

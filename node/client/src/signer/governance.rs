@@ -41,8 +41,9 @@ impl Signer {
         );
         let track = effects.track;
         let voting = SpanMs(effects.rules.voting_ms);
+        let limit = if effects.ends_early { "at most " } else { "" };
         lines.push(format!(
-            "Voting lasts {voting}. The {track} track needs the quorum and {}.",
+            "Voting lasts {limit}{voting}. The {track} track needs the quorum and {}.",
             threshold(track)
         ));
         if !effects.deposit_uftns.is_zero() {

@@ -32,6 +32,8 @@
 //! - A host delivers at most 512 unpaid generated tokens of one answer, and starts no answer for an
 //!   account with a charge that is more than 5 s old. Tokens also take the account's credit. Without
 //!   credit, they are paid before their delivery.
+//! - A receipt names the listing of the model's file, and the calls since the last payment. The host
+//!   pays that listing's royalty, so a false name costs the requester nothing.
 //! - A spending token is charged before the tokens are read, so it never exceeds its limit.
 //! - A host that has missed the replacement or the removal of a model does not answer with the old
 //!   file.

@@ -51,6 +51,7 @@ struct Exchange {
     agent: AgentId,
     lease: LeaseId,
     file: Hash,
+    listing: Hash,
     limit: SpanMs,
     abandoned: CancellationToken,
     has_sent: AtomicBool,
@@ -216,6 +217,7 @@ impl Request {
             agent: self.model.agent,
             lease: self.lease,
             file: server.spec.listing.blob.hash,
+            listing: server.spec.listing.listing,
             limit: self.limit,
             abandoned: self.abandoned.clone(),
             has_sent: AtomicBool::new(false),
@@ -276,6 +278,7 @@ impl Call for Exchange {
         let chunk = Chunk {
             head,
             file: Some(self.file),
+            listing: Some(self.listing),
             bytes: bytes.to_vec(),
         };
         // The failure is permanent, because a requester can cause it by not reading.

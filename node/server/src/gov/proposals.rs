@@ -9,6 +9,8 @@ use mesh30k_api::proposals::{
 };
 use mesh30k_chain::LedgerReader;
 use mesh30k_ledger::features::governance::{ProposalKind, ProposalStatus, Rules, Topic};
+use mesh30k_ledger::key_policy::KeyPolicy;
+use mesh30k_ledger::parameters::Parameter;
 use mesh30k_ledger::query;
 use mesh30k_ledger::state::{StateError, StateRead};
 use mesh30k_ledger::types::{AccountId, ProposalId};
@@ -144,6 +146,8 @@ fn simulation(
             changes: simulation.changes,
             warnings: simulation.warnings,
             rules: Rules::of(&query::parameters(state)?),
+            ends_early: query::votes_end_early(state)?,
+            deciding_voter: deciding_voter(state)?,
             deposit_uftns: query::proposal_deposit(state)?,
             conflicts: pages::conflicts(state, ranking, kind, None)?,
         }),
@@ -152,6 +156,29 @@ fn simulation(
             reason: rejection.to_string(),
         },
     })
+}
+
+/// Returns the account without whose power no proposal reaches the quorum. The ledger has no index
+/// of balances, so this looks only at the operators and the validators.
+fn deciding_voter(state: &dyn StateRead) -> Result<Option<AccountId>, StateError> {
+    if query::network_kind(state)?.is_membership_closed() {
+        return Ok(None);
+    }
+
+    let total = query::totals(state)?.voting_power();
+    let quorum = total.share_rounded_up(query::parameter(state, Parameter::QuorumPpm)?);
+    let operators = query::operators(state)?.keys;
+    let operators = operators
+        .iter()
+        .map(|key| KeyPolicy::single(*key).account());
+    let validators = query::validator_set(state)?.0;
+    for id in operators.chain(validators.iter().map(|seat| seat.account)) {
+        let own = query::account(state, &id)?.unwrap_or_default().weight();
+        if total.saturating_sub(own) < quorum {
+            return Ok(Some(id));
+        }
+    }
+    Ok(None)
 }
 
 pub(super) async fn delegations(

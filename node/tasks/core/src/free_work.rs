@@ -100,6 +100,7 @@ fn takes(batch: &RecordFreeWork, work: &RecordFreeWork) -> bool {
             it.agent,
             it.purpose,
             it.method,
+            it.model,
             is_metered,
             it.cpu_us > 0,
         )
@@ -132,6 +133,7 @@ mod tests {
             wall_us: 1_000,
             energy_mj: 10,
             intensity_mg_per_kwh: None,
+            model: None,
             extra_ug: 3,
             submitter: None,
         }

@@ -16,6 +16,8 @@ pub struct Chunk {
     /// The hash of the model file that answers, if the node runs its server. It counts only in the
     /// first chunk.
     pub file: Option<Hash>,
+    /// The listing of that file.
+    pub listing: Option<Hash>,
     pub bytes: Vec<u8>,
 }
 

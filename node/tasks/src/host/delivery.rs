@@ -95,6 +95,7 @@ impl DeliveryBuilder {
             energy_mj: energy.energy_mj,
             energy_method: energy.method,
             intensity_mg_per_kwh: services.live_mg_per_kwh(),
+            model: None,
             host: services.me(),
             agent: order.agent.unwrap_or(AgentId(0)),
         };

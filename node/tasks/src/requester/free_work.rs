@@ -14,7 +14,7 @@ use mesh30k_ledger::outcome::Outcome;
 use mesh30k_ledger::query;
 use mesh30k_ledger::rejection::{Field, Rejection};
 use mesh30k_ledger::state::StateError;
-use mesh30k_ledger::types::{AgentId, NodeId, Purpose};
+use mesh30k_ledger::types::{AgentId, Hash, NodeId, Purpose};
 use mesh30k_runtime::supervise::spawn;
 use mesh30k_sandbox::energy::Energy;
 use mesh30k_store::StoreError;
@@ -51,6 +51,8 @@ pub struct FreeAnswer {
     pub wall_us: u64,
     /// The host's live reading of its grid's intensity, if it is known.
     pub live_mg_per_kwh: Option<u64>,
+    /// The listing of the model's file, if it has one.
+    pub model: Option<Hash>,
 }
 
 /// The reason why a batch must be sent again.
@@ -111,6 +113,7 @@ impl FreeWork {
             energy_mj: run.reported_energy_mj,
             intensity_mg_per_kwh: (intensity.source == IntensitySource::Host)
                 .then_some(intensity.mg_per_kwh),
+            model: None,
             extra_ug,
             submitter,
         });
@@ -126,6 +129,7 @@ impl FreeWork {
             energy,
             wall_us,
             live_mg_per_kwh,
+            model,
         } = *answer;
         self.add(RecordFreeWork {
             batch: UNSEALED,
@@ -140,6 +144,7 @@ impl FreeWork {
             wall_us,
             energy_mj: energy.energy_mj,
             intensity_mg_per_kwh: live_mg_per_kwh,
+            model,
             extra_ug: 0,
             submitter: None,
         });

@@ -318,6 +318,7 @@ impl Replay<'_> {
                 energy_mj: 0,
                 energy_method: EnergyMethod::ClassDefault,
                 intensity_mg_per_kwh: None,
+                model: None,
                 host: NodeId(run.host as u64 + 1),
                 agent: AgentId(run.host as u64 + 1),
             };

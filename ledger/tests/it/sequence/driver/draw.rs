@@ -222,6 +222,7 @@ impl Client {
             energy_mj: rng.random(),
             energy_method: EnergyMethod::Tdp,
             intensity_mg_per_kwh: Some(rng.random_range(0..2_050_000)).filter(|_| rng.random()),
+            model: None,
             host: agent.node,
             agent: agent.id,
         };

@@ -62,6 +62,7 @@ pub fn free_work(batch: u64) -> RecordFreeWork {
         wall_us: 1_000_000,
         energy_mj: 6,
         intensity_mg_per_kwh: Some(360_000),
+        model: None,
         extra_ug: 0,
         submitter: None,
     }

@@ -111,6 +111,7 @@ fn repeated(module: Hash, expected: Hash) -> Observation {
         energy_mj: 0,
         energy_method: EnergyMethod::ClassDefault,
         intensity_mg_per_kwh: None,
+        model: None,
         host: NodeId(1),
         agent: AgentId(1),
     };

@@ -740,7 +740,22 @@ impl Attempt<'_> {
                 energy: self.energy(),
                 wall_us: self.wall_us,
                 live_mg_per_kwh: self.consumption.live_mg_per_kwh,
+                model: self.own_listing(),
             });
+        }
+    }
+
+    /// Returns the listing of the file with which this node's own server has answered.
+    fn own_listing(&self) -> Option<Hash> {
+        match self.session.shared.catalog.current() {
+            Ok(listed) => {
+                let model = listed.models.get(&self.server.name)?;
+                (self.file == Some(model.blob.hash)).then_some(model.listing)
+            }
+            Err(error) => {
+                tracing::warn!(rate_limited = true, %error, "a model's listing omits a call");
+                None
+            }
         }
     }
 

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use mesh30k_ledger::features::escrow::{EnergyMethod, TaskReceipt, TaskReport};
+use mesh30k_ledger::features::escrow::{EnergyMethod, ModelCalls, TaskReceipt, TaskReport};
 use mesh30k_ledger::types::{AccountId, Hash, Skill, TimeMs, TxId};
 use mesh30k_payments::is_for_tokens;
 use mesh30k_runtime::clock::monotonic;
@@ -29,6 +29,8 @@ pub(super) struct HostTab {
     wall_us: u64,
     /// The energy of the tokens that are owed.
     energy_mj: u64,
+    /// The listing of the file that has answered last, and the calls that no payment has stated yet.
+    model: Option<ModelCalls>,
     /// The tokens that wait because the account has no credit. They are billed before their delivery.
     pub(super) advance_tokens: u32,
 }
@@ -66,6 +68,7 @@ impl Tabs {
             task: random_id(),
             wall_us: 0,
             energy_mj: 0,
+            model: None,
             advance_tokens: 0,
         };
         let it = self.0.entry((account, terms)).or_insert_with(new);
@@ -101,6 +104,15 @@ impl ModelHost {
                 .with_credit(|credit| credit.charge(account, added, monotonic()));
         }
         result
+    }
+
+    /// Records for the next receipt that the file of `listing` has begun an answer. A server that its
+    /// owner runs has no listing.
+    pub(super) fn count_call(&self, account: AccountId, terms: Terms, listing: Option<Hash>) {
+        let mut state = self.state();
+        let it = state.tabs.of(account, terms, monotonic());
+        let calls = it.model.map_or(0, |model| model.calls).saturating_add(1);
+        it.model = listing.map(|listing| ModelCalls { listing, calls });
     }
 
     /// Records the time of a finished call for the next receipt.
@@ -141,6 +153,7 @@ impl ModelHost {
                 energy_mj: it.energy_mj_of(tokens),
                 energy_method: EnergyMethod::PerToken,
                 intensity_mg_per_kwh: self.services.live_mg_per_kwh(),
+                model: it.model,
                 host: self.services.me(),
                 agent: terms.agent,
             }
@@ -172,6 +185,9 @@ impl ModelHost {
             it.task = random_id();
             it.wall_us = it.wall_us.saturating_sub(report.wall_us);
             it.energy_mj = it.energy_mj.saturating_sub(report.energy_mj);
+            if let Some((model, paid)) = it.model.as_mut().zip(report.model) {
+                model.calls = model.calls.saturating_sub(paid.calls);
+            }
         }
         drop(state);
         self.payments.send_replace(());

@@ -111,9 +111,17 @@ impl Generation {
         let mut budget = WaitBudget::FULL;
         let outcome = loop {
             match pending.next().await {
-                Ok(Chunk { head, file, bytes }) => {
+                Ok(Chunk {
+                    head,
+                    file,
+                    listing,
+                    bytes,
+                }) => {
                     if draft.is_none() {
                         self.with_call(|call| call.file = file);
+                        if head.is_none_or(Head::is_success) {
+                            self.host.count_call(account, terms, listing);
+                        }
                     }
                     let draft = draft.get_or_insert_with(|| new_draft(head.unwrap_or(Head::TEXT)));
                     let usage = self.add(draft, &bytes)?;

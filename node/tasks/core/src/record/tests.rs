@@ -77,6 +77,7 @@ pub(crate) fn receipt() -> TaskReceipt {
         energy_mj: 1,
         energy_method: EnergyMethod::Tdp,
         intensity_mg_per_kwh: None,
+        model: None,
         host: HOST,
         agent: AgentId(1),
     };

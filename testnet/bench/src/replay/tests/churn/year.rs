@@ -8,6 +8,7 @@ use std::collections::BTreeMap;
 use mesh30k_config::{NetworkFile, NetworkFileError, founding};
 use mesh30k_ledger::codec::encode;
 use mesh30k_ledger::features::escrow::{EnergyMethod, TaskReport};
+use mesh30k_ledger::features::faucet;
 use mesh30k_ledger::features::governance::{
     Choice, ElectedRole, ParameterChange, ProposalKind, ProposalStatus, RoleChange,
 };
@@ -345,6 +346,7 @@ impl Year {
             energy_mj: 0,
             energy_method: EnergyMethod::ClassDefault,
             intensity_mg_per_kwh: None,
+            model: None,
             host: agent.host,
             agent: agent.agent,
         };
@@ -418,10 +420,6 @@ impl Year {
             return;
         };
         let vote = |choice| Operation::Vote(Vote::new(proposed.proposal, choice));
-        self.network
-            .chain
-            .submit(&self.founder, vote(Choice::Yes))
-            .unwrap();
         for &index in online {
             self.submit(
                 index,
@@ -432,13 +430,19 @@ impl Year {
                 }),
             );
         }
+        // The founder votes last, because its vote ends the voting.
+        self.network
+            .chain
+            .submit(&self.founder, vote(Choice::Yes))
+            .unwrap();
         self.figures.votes += self.commit(1_000).len() as u64;
     }
 
-    /// Claims what the volunteers have left of today's faucet.
+    /// Claims what the volunteers have left of today's faucet, apart from the access fund.
     fn drain_faucet(&mut self) {
         let amount = self.network.parameter(Parameter::FaucetAmount);
-        let claims = self.network.parameter(Parameter::FaucetPerPeriod) / amount
+        let reserved = faucet::access_fund(&query::parameters(&self.network.chain.state).unwrap());
+        let claims = (self.network.parameter(Parameter::FaucetPerPeriod) - reserved.0) / amount
             - std::mem::take(&mut self.claims_today);
         for sybil in 0..claims as usize {
             self.submit(VOLUNTEERS + sybil, Operation::ClaimFaucet(ClaimFaucet {}));
