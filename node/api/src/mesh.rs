@@ -6,7 +6,7 @@ use mesh30k_ledger::types::{
     AccountId, AgentClass, AgentId, ClusterId, NodeId, Region, Scope, SectorId,
 };
 use mesh30k_membership_core::agent_state::EnergySource;
-use mesh30k_membership_core::impedance::Bottleneck;
+use mesh30k_membership_core::impedance::{Bottleneck, QueueLoad};
 use mesh30k_membership_core::registry::Extreme;
 use mesh30k_types::agent_name::AgentName;
 use schemars::JsonSchema;
@@ -98,6 +98,8 @@ pub struct AgentRow {
     pub one_way_us_p50: Option<u64>,
     /// Median processing time in microseconds, as last reported.
     pub processing_us_p50: Option<u64>,
+    /// The agent's jobs or calls, as last reported.
+    pub load: Option<QueueLoad>,
     /// The agent's state in the registry, such as `active` or `offline`.
     pub state: String,
     /// True if a freeze covers the agent.
@@ -207,6 +209,8 @@ pub struct PeriodRow {
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct SlowRow {
     pub agent: AgentId,
+    /// The name of a model or another attached agent. Absent if the agent runs its host's jobs.
+    pub name: Option<AgentName>,
     pub host: NodeId,
     pub cluster: ClusterId,
     /// True if tasks are routed to other agents because this one is slow.
@@ -217,8 +221,7 @@ pub struct SlowRow {
     pub bottleneck: Bottleneck,
     /// Size of that component, in microseconds.
     pub bottleneck_us: u64,
-    /// Number of jobs queued at the agent.
-    pub queue_depth: u32,
+    pub load: QueueLoad,
 }
 
 /// Query parameters of `GET /v1/mesh/agents`.

@@ -2,7 +2,7 @@
 
 use mesh30k_arrival_core::event::EventId;
 use mesh30k_ledger::types::{AgentId, ClusterId, NodeId, SectorId, SpanMs, TimeMs};
-use mesh30k_membership_core::sli::{Counts, Granularity, Sli, Target};
+use mesh30k_membership_core::sli::{Counts, Granularity, Sli, Target, WorkCounts};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
@@ -31,6 +31,12 @@ pub struct SliSet {
     /// Number of arrival samples that come from emulated agents.
     #[serde(default)]
     pub emulated: u64,
+    /// WASI jobs, native jobs, and calls to agents other than models, as their hosts count them.
+    #[serde(default)]
+    pub jobs: WorkCounts,
+    /// Calls to models, as their hosts count them.
+    #[serde(default)]
+    pub model_calls: WorkCounts,
 }
 
 /// The SLIs of one hour or one day.

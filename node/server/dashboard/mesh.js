@@ -4,8 +4,9 @@ import { arrange, cellAt, clusterAt, index, levelUs, meaning, sectorAt, tally } 
 import { read } from './client.js';
 import { agentName, nodeName } from './directory.js';
 import { isPlain, painter } from './paint.js';
+import { poll } from './poll.js';
 import { onRoute, route, setQuery } from './router.js';
-import { at, count, delay, draw, element, percent, plural, say, some } from './text.js';
+import { at, count, delay, draw, element, percent, plural, say, some, span } from './text.js';
 
 export const CLASSES = {
   A: 'edge function', B: 'serverless', C: 'server', D: 'accelerator', E: 'board, sensor', F: 'human',
@@ -19,6 +20,7 @@ const LEGEND = [
 /** Sectors are labelled only if there are at most this many. */
 const NAMED_SECTORS = 12;
 const LABEL_PX = 20;
+const WORK_POLL_MS = 5000;
 /** Above this canvas size, high-DPI screens are drawn at a pixel ratio of 1 to keep painting cheap. */
 const PIXELS_MAX = 1_600_000;
 
@@ -40,6 +42,8 @@ let asked = 0;
 let chosen = '';
 /** The scope of the agent under the pointer. */
 let hovered = '';
+/** @type {Api['AgentRow'] | undefined} The registry's row of the selected agent. */
+let chosenRow;
 
 /** @param {Api['LiveMesh']} news */
 export function show(news) {
@@ -191,6 +195,22 @@ function choose(scope) {
   chosen = scope;
   setQuery('scope', scope);
   inspect();
+  loadWorkSoon();
+}
+
+/** Fetches the selected agent's jobs or calls. A cell has only its impedance. */
+const loadWorkSoon = poll(['map'], () => WORK_POLL_MS, async () => {
+  const found = mesh && chosen.startsWith('agent:') && find(chosen);
+  if (!found) return;
+  [chosenRow] = await read('/v1/mesh/agents', '', `?agent=${found.agents[found.nth]}`);
+  inspect();
+});
+
+function workRows(agent) {
+  if (chosen !== `agent:${agent}` || chosenRow?.agent !== agent || !chosenRow?.load || chosenRow.state === 'offline') return [];
+  const { running, queued, wait_ms: waitMs } = chosenRow.load;
+  const wait = waitMs >= 1000 ? `, waiting time ${span(waitMs / 1000)}` : '';
+  return [[chosenRow.name ? 'calls' : 'jobs', `${count(running)} running, ${count(queued)} queued${wait}`]];
 }
 
 /** Shows details of the selection or, if there is none, of the agent under the pointer. */
@@ -239,6 +259,7 @@ function agentRows(found) {
   return [
     [agentName(found.agents[found.nth]), isKnown ? WORDS[state] : 'not tracked by this node'],
     ['latency', isKnown && level !== null ? `about ${delay(levelUs(level))}` : 'not measured yet'],
+    ...workRows(found.agents[found.nth]),
     [`class ${kind}`, CLASSES[kind]],
     ['runs on', node(found.hosts[found.nth])],
     [`cluster ${found.cluster}`, `led by ${node(live.leads[mesh.clusters.findIndex((one) => one.cluster === found.cluster)])}`],

@@ -1,6 +1,7 @@
 //! Mesh-wide report routes: SLIs, nodes and slow agents.
 
 use std::cmp::Reverse;
+use std::collections::BTreeSet;
 
 use axum::Json;
 use axum::extract::State;
@@ -13,6 +14,7 @@ use mesh30k_ledger::types::{AgentClass, AgentId, NodeId, SectorId};
 use mesh30k_membership::control::Ping;
 use mesh30k_membership::mesh::MeshHandle;
 use mesh30k_membership_core::agent_state::AgentState;
+use mesh30k_membership_core::impedance::Bottleneck;
 use mesh30k_membership_core::sli::Window;
 use mesh30k_p2p::{Control, PeerId};
 use mesh30k_runtime::roster::RosterNode;
@@ -100,7 +102,8 @@ async fn version_of(
     }
 }
 
-/// Lists slow agents. Agents that the mesh currently avoids when assigning work are listed first.
+/// Lists slow agents. Agents that the mesh currently avoids when assigning work are listed first,
+/// and then those that are full.
 async fn slow(
     State(state): State<ApiState>,
     Params(params): Params<SlowParams>,
@@ -139,17 +142,28 @@ async fn slow(
             let (bottleneck, bottleneck_us) = record.impedance.bottleneck();
             rows.push(SlowRow {
                 agent: record.agent,
+                name: record.name,
                 host: record.host,
                 cluster: record.cluster,
                 is_routed_around,
                 z_us: record.z_us,
                 bottleneck,
                 bottleneck_us,
-                queue_depth: record.impedance.queue_depth,
+                load: record.impedance.load,
             });
         }
     }
-    rows.sort_unstable_by_key(|row| (Reverse((row.is_routed_around, row.z_us)), row.agent));
+    rows.sort_unstable_by_key(|row| {
+        let severity = (row.is_routed_around, row.load.is_full(), row.z_us);
+        (Reverse(severity), row.agent)
+    });
+
+    // The agents that run a host's jobs share its queue. One full host must not fill the list.
+    let mut full_hosts = BTreeSet::new();
+    rows.retain(|row| {
+        let is_job_queue = row.name.is_none() && row.bottleneck == Bottleneck::Queue;
+        !is_job_queue || full_hosts.insert(row.host)
+    });
     rows.truncate(params.limit.unwrap_or(SLOW_ROWS).into());
     Ok(Json(rows))
 }

@@ -1,6 +1,6 @@
 //! The services that a node starts once it is registered on the ledger.
 
-use std::sync::{Arc, OnceLock};
+use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 
 use mesh30k_arrival::{
@@ -42,6 +42,7 @@ use mesh30k_server::{ApiAccess, Member};
 use mesh30k_store::Store;
 use mesh30k_tasks::attached::{AttachService, Attached, SavedAgents};
 use mesh30k_tasks::checkpoints::{Checkpoints, OWN_CHECKPOINT_DIR};
+use mesh30k_tasks::engine::Executor;
 use mesh30k_tasks::{RunningParts, TaskHandle};
 use mesh30k_types::native::Capacity;
 use tokio_util::sync::CancellationToken;
@@ -146,7 +147,7 @@ pub(super) async fn start_member(
         resources,
         attached: attached.clone(),
         tokens: api.tokens,
-        running: reports.running.clone(),
+        running: RunningParts::default(),
         identity,
         host_key,
         settings: config.tasks.clone(),
@@ -155,6 +156,7 @@ pub(super) async fn start_member(
         shutdown: stop.clone(),
     };
     let (tasks, gateway, plans) = start_work(services, data)?;
+    reports.set_executor(&tasks.context().executor);
     let serving = Serving::start(
         &tasks,
         attach_service.clone(),
@@ -484,11 +486,12 @@ fn left_behind(ledger: LedgerReader) -> LeftBehind {
     Arc::new(move || ledger.is_left_behind())
 }
 
-/// Provides agent reports from the event delivery thread's measurements. There are no reports until
-/// that thread has started.
+/// Provides agent reports from the event delivery thread's measurements and the executor's queues.
+/// There are no reports until that thread has started.
 struct MeasuredReports {
-    running: RunningParts,
     arrival: OnceLock<ArrivalHandle>,
+    /// It is weak, because the executor holds the mesh, which holds these reports.
+    executor: OnceLock<Weak<Executor>>,
     attached: Attached,
     roster: SharedRoster,
 }
@@ -496,8 +499,8 @@ struct MeasuredReports {
 impl MeasuredReports {
     fn new(attached: &Attached, roster: &SharedRoster) -> Self {
         Self {
-            running: RunningParts::default(),
             arrival: OnceLock::new(),
+            executor: OnceLock::new(),
             attached: attached.clone(),
             roster: roster.clone(),
         }
@@ -506,6 +509,10 @@ impl MeasuredReports {
     fn set(&self, arrival: ArrivalHandle) {
         // This is set once, right after the thread starts.
         let _ = self.arrival.set(arrival);
+    }
+
+    fn set_executor(&self, executor: &Arc<Executor>) {
+        self.executor.get_or_init(|| Arc::downgrade(executor));
     }
 }
 
@@ -516,10 +523,10 @@ impl AgentReports for MeasuredReports {
             .get()
             .map(AgentReports::reports)
             .unwrap_or_default();
-        for report in &mut reports {
-            report.impedance.queue_depth = self.running.queue_depth(report.agent);
-        }
         self.attached.describe(&self.roster.load(), &mut reports);
+        if let Some(executor) = self.executor.get().and_then(Weak::upgrade) {
+            executor.describe_work(&mut reports);
+        }
         reports
     }
 }

@@ -6,6 +6,7 @@ mod checkpoint;
 mod jobs;
 mod listings;
 mod live_runs;
+mod load;
 mod model_reservation;
 mod native;
 mod reservations;
@@ -163,6 +164,7 @@ pub struct Executor {
     calls: WaitingCalls,
     listings: Listings,
     reservations: Mutex<Reservations<Reserved>>,
+    totals: Mutex<load::Totals>,
 }
 
 impl Finished {
@@ -311,6 +313,7 @@ impl Executor {
             calls: WaitingCalls::default(),
             listings: Listings::default(),
             reservations: Mutex::default(),
+            totals: Mutex::default(),
         }
     }
 
@@ -457,6 +460,7 @@ impl Executor {
             self.live.register((inputs.requester, id), &options.gate);
         let live = &registration.run;
         let gate = options.gate.clone();
+        let count_start = self.count_run_start(inputs.requester, work, &options);
         let mut run = Box::pin(async {
             match work {
                 Work::Job(job) => {
@@ -511,9 +515,13 @@ impl Executor {
         };
         let finished = tokio::select! {
             biased;
+            never = count_start => match never {},
             reason = killed => Err(reason),
             finished = interruptible => finished,
         };
+        if gate.has_started() {
+            self.count_run_end(work, &finished);
+        }
         let (outcome, wall_us, energy_mj) = match &finished {
             Ok(Finished {
                 exit: Exit::Code(0),

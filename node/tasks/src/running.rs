@@ -1,4 +1,4 @@
-//! Counts the parts that each agent is working on, for its heartbeats.
+//! Counts the parts that each agent is working on.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -23,6 +23,7 @@ mod permissions;
 mod plans;
 mod private_mesh;
 mod readme;
+mod registry;
 mod safety;
 mod status;
 mod wasi_jobs;

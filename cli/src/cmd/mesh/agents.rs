@@ -241,14 +241,16 @@ fn list(session: &Session, query: &AgentParams) -> Result<Output> {
                 or_dash(row.score),
                 delay(row.one_way_us_p50),
                 delay(row.processing_us_p50),
+                delay(row.load.map(|load| u64::from(load.wait_ms) * 1_000)),
             ]
         })
         .collect();
     out.table(
         &[
             "agent", "name", "class", "cluster", "node", "state", "score", "one-way", "work",
+            "wait",
         ],
-        &[0, 6, 7, 8],
+        &[0, 6, 7, 8, 9],
         rows,
     );
     Ok(out)

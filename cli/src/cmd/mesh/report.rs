@@ -4,10 +4,11 @@ use anyhow::Result;
 use clap::{Args, ValueEnum};
 use mesh30k_api::report::{SliParams, SliPeriod, SliRow};
 use mesh30k_api::routes;
-use mesh30k_ledger::types::SectorId;
-use mesh30k_membership_core::sli::{Granularity, Sli};
+use mesh30k_ledger::types::{SectorId, SpanMs};
+use mesh30k_membership_core::sli::{Granularity, Sli, WorkCounts};
 use mesh30k_terminal::grouped;
 
+use crate::output::or_dash;
 use crate::render::Output;
 use crate::session::Session;
 use crate::units::hour;
@@ -60,6 +61,15 @@ impl Report {
                 nodes.join(", ")
             ));
         }
+        out.line("");
+        out.table(
+            &["work", "started", "failed", "mean wait on the host"],
+            &[1, 2, 3],
+            vec![
+                work("jobs", report.total.jobs),
+                work("model calls", report.total.model_calls),
+            ],
+        );
         out.line("");
         out.table(
             &["SLI", "value", "SLO", "result", "samples"],
@@ -115,6 +125,15 @@ impl Report {
             .chain(period.rows.iter().map(cell))
             .collect()
     }
+}
+
+fn work(kind: &str, counts: WorkCounts) -> Vec<String> {
+    vec![
+        kind.to_owned(),
+        grouped(counts.started),
+        grouped(counts.failed),
+        or_dash(counts.mean_wait_ms().map(SpanMs)),
+    ]
 }
 
 fn judged(row: &SliRow) -> Vec<String> {

@@ -43,6 +43,7 @@ pub fn report(agent: u64, z_us: u64) -> AgentReport {
         price_uftns: 100,
         name: None,
         callers: None,
+        work: None,
     }
 }
 

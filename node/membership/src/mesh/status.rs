@@ -181,6 +181,7 @@ impl MeshHandle {
             score: record.map(|record| u32::from(record.score)),
             one_way_us_p50: record.map(|record| record.impedance.one_way_p50_us),
             processing_us_p50: record.map(|record| record.impedance.processing_p50_us),
+            load: record.map(|record| record.impedance.load),
             state: record
                 .map_or(UNREPORTED, |record| word(view.state(record, now)))
                 .to_owned(),

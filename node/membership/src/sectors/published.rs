@@ -102,6 +102,7 @@ mod tests {
             price_uftns: sequence,
             name: None,
             callers: None,
+            work: None,
         };
         let sent = Hlc {
             wall: NOW,

@@ -13,9 +13,11 @@ use mesh30k_backoff::Backoff;
 use mesh30k_ledger::types::{NodeId, ProposalId, SectorId};
 use mesh30k_membership_core::sli::{
     AvailabilitySample, Counts, Granularity, LastEvent, Sli, SliExcerpt, UptimeMeter, Window,
+    WorkMeter,
 };
 use mesh30k_membership_core::tuning::DailyCounts;
 use mesh30k_runtime::{shared_tick, supervise};
+use mesh30k_types::time::MeshTimeUs;
 
 use super::members;
 use super::registry::LocalRegistry;
@@ -74,8 +76,9 @@ impl SliCollector {
     pub(crate) async fn record(&self) {
         let count = async {
             let mut meters = BTreeMap::new();
+            let mut sampled = self.post.now();
             for turn in (0..SAMPLES_PER_SAVE).cycle() {
-                self.sample_availability(&mut meters);
+                sampled = self.sample_registry(&mut meters, sampled);
                 shared_tick::sleep(SAMPLE_INTERVAL).await;
                 if turn == 0 {
                     self.store.retain(|sector| {
@@ -151,23 +154,30 @@ impl SliCollector {
         }
     }
 
-    fn sample_availability(&self, meters: &mut BTreeMap<SectorId, UptimeMeter>) {
+    /// Returns the time of the sample. A term that is new has begun after the `previous` one.
+    fn sample_registry(
+        &self,
+        meters: &mut BTreeMap<SectorId, (UptimeMeter, WorkMeter)>,
+        previous: MeshTimeUs,
+    ) -> MeshTimeUs {
         let now = self.post.now();
         let coordinated = self.voter_groups.coordinated();
         meters.retain(|sector, _| coordinated.contains(sector));
         for sector in coordinated {
-            let meter = meters
+            let (uptime, work) = meters
                 .entry(sector)
-                .or_insert_with(|| UptimeMeter::new(now));
+                .or_insert_with(|| (UptimeMeter::new(now), WorkMeter::new(previous)));
             let may_be_absent = |host| self.post.roster().may_be_absent(host);
             let view = self.registry.view(sector);
-            let counts = meter.count(
+            let mut counts = uptime.count(
                 now,
                 &AvailabilitySample::of(&view, &self.health.view().down, may_be_absent, now),
             );
+            counts.merge(&work.count(now, view.iter().map(AsRef::as_ref)));
             self.store
                 .write(sector, |history| history.add(now, &counts));
         }
+        now
     }
 
     /// Collects and sums the SLIs recorded by the voters of `sectors`.
@@ -183,6 +193,8 @@ impl SliCollector {
                 unresponsive: unresponsive.into_iter().collect(),
                 rows: rows(&sum.total),
                 emulated: sum.total.emulated.part,
+                jobs: sum.total.jobs,
+                model_calls: sum.total.model_calls,
             },
             periods: periods.collect(),
             last_event: sum.last_event.as_ref().map(event_row),

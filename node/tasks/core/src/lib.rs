@@ -63,6 +63,7 @@ pub mod keywords;
 pub mod minimum;
 pub mod models;
 pub mod names;
+pub mod observed;
 pub mod order;
 pub mod person;
 pub mod placement;

@@ -1,7 +1,8 @@
 //! Placement, first step: ranks the agents in the registry that may run a task.
 //!
 //! A private mesh ranks agents by the response time and the price that their hosts report. On a
-//! public network, a host can report anything, so the order is drawn per requester.
+//! public network, a host can report anything, so the requester ranks them by what it has
+//! [observed](crate::observed).
 //! [`crate::sybil::shortlist`] then chooses the candidates of the task's
 //! [`crate::schedule::Scheduler`].
 
@@ -18,6 +19,8 @@ use mesh30k_membership_core::registry::{Capabilities, Query, Record, RegistryVie
 use mesh30k_types::agent_name::AgentName;
 use mesh30k_types::failure::{Failure, FailureCode};
 use mesh30k_types::time::MeshTimeUs;
+
+use crate::observed::Observed;
 
 const PPM: u128 = 1_000_000;
 
@@ -174,14 +177,17 @@ fn excess_ppm(value: u64, least: u64) -> u128 {
 }
 
 /// How [`rank`] orders the agents.
-#[derive(Clone, Copy, Debug)]
-pub enum Order {
+#[derive(Clone, Copy)]
+pub enum Order<'a> {
     /// By the speed, reliability and price that the hosts report. Only a private mesh trusts these
     /// reports.
     Reported,
-    /// In an order of hosts that is drawn for this requester. The cheapest agent of a host comes
-    /// first.
-    DrawnFor(NodeId),
+    /// By the impedance that the requester believes. Similar hosts come in an order that is drawn
+    /// for the requester, each with its cheapest agent first.
+    Believed {
+        requester: NodeId,
+        observed: &'a dyn Fn(&Record) -> Observed,
+    },
 }
 
 /// A node's current view of the mesh.
@@ -192,7 +198,7 @@ pub struct MeshView<'a> {
     pub policy: &'a Policy,
     pub health: &'a HealthView,
     pub now: MeshTimeUs,
-    pub order: Order,
+    pub order: Order<'a>,
 }
 
 /// Returns the agents that match the request and may work, best first. The list is never empty.
@@ -254,9 +260,13 @@ pub fn rank(
                 .saturating_mul(request.price_weight_ppm.into());
             (cost(record, price / PPM), record.agent)
         }),
-        Order::DrawnFor(requester) => {
-            agents.sort_by_key(|record| {
+        Order::Believed {
+            requester,
+            observed,
+        } => {
+            agents.sort_by_cached_key(|record| {
                 (
+                    observed(record).tier(record.impedance.load.wait_ms),
                     draw(requester, record.host.0),
                     record.price_uftns,
                     record.agent,
@@ -298,5 +308,7 @@ fn keep(
     last.filter(|_| agents.is_empty()).map_or(Ok(()), Err)
 }
 
+#[cfg(test)]
+mod simulation;
 #[cfg(test)]
 mod tests;

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use mesh30k_tasks_core::queue::{Claim, Demand, GpuState, Holding, Queue, Ticket, Turn};
+use mesh30k_tasks_core::queue::{Claim, Demand, GpuState, Holding, Queue, QueueLoad, Ticket, Turn};
 use mesh30k_tasks_core::reservations::Place;
 use mesh30k_types::native::{Capacity, GpuMemory};
 use parking_lot::{Mutex, MutexGuard};
@@ -72,6 +72,11 @@ impl Pool {
         self.state()
             .queue
             .slots_and_load(needs, gpu_share_bytes, is_foreign)
+    }
+
+    /// See [`Queue::load`].
+    pub fn load(&self, is_foreign: bool) -> QueueLoad {
+        self.state().queue.load(is_foreign, self.now_ms())
     }
 
     /// Returns what each person holds here.

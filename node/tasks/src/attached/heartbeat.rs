@@ -74,7 +74,8 @@ impl Attachment {
         };
         report.impedance.processing_p50_us = p50_us.min(MAX_DELAY_US);
         report.impedance.processing_p95_us = p95_us.min(MAX_DELAY_US);
-        report.impedance.queue_depth = u32::try_from(self.worker.queue_depth()).unwrap_or(u32::MAX);
+        report.impedance.load.running =
+            u32::try_from(self.worker.queue_depth()).unwrap_or(u32::MAX);
         report.reliability_ppm = record.reliability_ppm(now_us);
         report.drift_ppm = record.drift_ppm();
         report.name = Some(declared.name);

@@ -15,7 +15,7 @@ use mesh30k_sandbox::{Grant, Pool};
 use mesh30k_tasks_core::attached::{CallChain, Done, Offer, OfferKind, Usage, WorkError};
 use mesh30k_tasks_core::order::{AgentCall, RunId};
 use mesh30k_tasks_core::person::Person;
-use mesh30k_tasks_core::queue::{Claim, Ticket};
+use mesh30k_tasks_core::queue::{Claim, QueueLoad, Ticket};
 use mesh30k_types::agent_name::AgentName;
 use mesh30k_types::failure::Failure;
 use mesh30k_types::native::Capacity;
@@ -122,6 +122,12 @@ impl Executor {
     /// Returns the number of calls that wait for a slot of an agent.
     pub(crate) fn waiting_calls(&self, agent: AgentId) -> u32 {
         self.calls.counts.queue_depth(agent)
+    }
+
+    /// Returns the load of an agent's slots, from both tasks and model calls.
+    pub(super) fn call_load(&self, agent: AgentId) -> QueueLoad {
+        let pool = self.calls.pools.lock().get(&agent).cloned();
+        pool.map(|pool| pool.load(false)).unwrap_or_default()
     }
 
     pub(super) async fn call_agent(

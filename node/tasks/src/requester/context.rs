@@ -7,6 +7,7 @@ use mesh30k_blobs::Ticket;
 use mesh30k_ledger::types::{AccountId, NodeId};
 use mesh30k_p2p::RequestError;
 use mesh30k_runtime::request::{CallOptions, Request, call_with};
+use mesh30k_tasks_core::observed::ObservedWaits;
 use mesh30k_tasks_core::order::Work;
 use mesh30k_tasks_core::recent_failures::RecentFailures;
 use mesh30k_tasks_core::run::CallError;
@@ -41,6 +42,7 @@ pub struct Context {
     /// All tasks of this node. Each of them holds this context.
     pub(super) tasks: Weak<RetainedTasks>,
     pub(super) recent_failures: Mutex<RecentFailures>,
+    pub(super) observed_waits: Mutex<ObservedWaits>,
     pub(super) links: Links,
     pub(super) commitments: Commitments,
     /// Limits the tasks that unpack the files of their dependencies at the same time.

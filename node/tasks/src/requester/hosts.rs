@@ -9,6 +9,8 @@ use mesh30k_ledger::query;
 use mesh30k_ledger::state::StateError;
 use mesh30k_ledger::types::{Capabilities, NodeId, PolicyTarget, Scope};
 use mesh30k_membership_core::registry::{Breadth, Record, RegistryView};
+use mesh30k_runtime::clock::monotonic;
+use mesh30k_tasks_core::observed::Observed;
 use mesh30k_tasks_core::placement::{MeshView, Order, PlacementError, PlacementRequest, rank};
 use mesh30k_tasks_core::schedule::net_mg_per_kwh;
 use mesh30k_tasks_core::spec::Prefer;
@@ -65,6 +67,22 @@ impl Context {
         }
     }
 
+    /// Returns what this node has measured of an agent's host.
+    pub(super) fn observed(&self, record: &Record) -> Observed {
+        let peer = self.services.ledger.reader().roster().peer_of(record.host);
+        let round_trip = peer.and_then(|peer| self.services.control.peer(&peer)?.rtt);
+        // An attached agent has a queue of its own.
+        let wait_ms = if record.capabilities.contains(Capabilities::ATTACHED) {
+            0
+        } else {
+            self.observed_waits.lock().wait_ms(record.host, monotonic())
+        };
+        Observed {
+            round_trip_ms: round_trip.and_then(|time| time.as_millis().try_into().ok()),
+            wait_ms,
+        }
+    }
+
     fn shortlist_of(
         &self,
         registry: &RegistryView,
@@ -80,7 +98,10 @@ impl Context {
         let order = if self.services.kind().trusts_reports() {
             Order::Reported
         } else {
-            Order::DrawnFor(self.services.me())
+            Order::Believed {
+                requester: self.services.me(),
+                observed: &|record| self.observed(record),
+            }
         };
         let view = MeshView {
             registry,

@@ -15,6 +15,7 @@ use mesh30k_membership_core::agent_state::AgentState;
 use mesh30k_membership_core::registry::{Breadth, Record};
 use mesh30k_runtime::clock::monotonic;
 use mesh30k_tasks_core::driver::Target;
+use mesh30k_tasks_core::observed::Observed;
 use mesh30k_tasks_core::order::IN_PROGRESS_MAX;
 use mesh30k_tasks_core::placement::{PlacementError, PlacementRequest, matching};
 use mesh30k_tasks_core::schedule::{Candidate, CandidateId};
@@ -28,10 +29,6 @@ use crate::wire::OfferFor;
 
 /// Maximum duration of a survey. It covers the first connection to a host behind a distant relay.
 const SURVEY_MAX: Duration = Duration::from_secs(15);
-/// A survey that has a candidate waits at most this long for further ones.
-const STRAGGLER_WAIT: Duration = Duration::from_secs(4);
-/// A quick survey stops this long after it has found its first candidate.
-const QUICK_WAIT: Duration = Duration::from_millis(200);
 /// Maximum number of slots that a task uses on a member of a private mesh.
 const MEMBER_SLOTS_MAX: u32 = IN_PROGRESS_MAX as u32;
 /// Maximum number of hosts whose refusals are listed.
@@ -45,6 +42,9 @@ pub(super) struct Prospect {
     /// The registry's record of an attached agent.
     attached: Option<Arc<Record>>,
     is_established: bool,
+    /// The waiting time in the agent's heartbeat. Only a shortlist has this and `observed`.
+    claimed_wait_ms: u32,
+    observed: Observed,
 }
 
 impl Surveyor<'_> {
@@ -54,6 +54,8 @@ impl Surveyor<'_> {
         for (record, standing) in ranked {
             let host = record.host;
             let agent = Some(record.agent);
+            let claimed_wait_ms = record.impedance.load.wait_ms;
+            let observed = self.context.observed(&record);
             let attached = self.submission.agents.map(|_| record);
             let key = (host, attached.as_ref().map(|record| record.agent));
             prospects.entry(key).or_insert(Prospect {
@@ -61,6 +63,8 @@ impl Surveyor<'_> {
                 agent,
                 attached,
                 is_established: standing.is_established(),
+                claimed_wait_ms,
+                observed,
             });
         }
         prospects.into_values().collect()
@@ -122,6 +126,8 @@ impl Surveyor<'_> {
                     agent,
                     attached,
                     is_established: true,
+                    claimed_wait_ms: 0,
+                    observed: Observed::default(),
                 }),
                 Err(obstacle) => survey.exclude_host(host, &obstacle),
             }
@@ -163,8 +169,8 @@ impl Surveyor<'_> {
             .collect();
         let mut deadline = Instant::now() + SURVEY_MAX;
         loop {
-            if !survey.targets.is_empty() {
-                let wait = if is_quick { QUICK_WAIT } else { STRAGGLER_WAIT };
+            if let Some(latest) = survey.targets.last() {
+                let wait = Duration::from_millis(latest.candidate.survey_wait_ms(is_quick));
                 deadline = deadline.min(Instant::now() + wait);
             }
             match timeout_at(deadline, offers.next()).await {
@@ -225,6 +231,8 @@ impl Surveyor<'_> {
             agent,
             attached,
             is_established,
+            claimed_wait_ms,
+            observed,
         }: Prospect,
     ) -> Result<Target, Failure> {
         let submission = self.submission;
@@ -251,6 +259,8 @@ impl Surveyor<'_> {
         } else {
             SLOTS_MAX
         };
+        // The offer is newer than the heartbeat.
+        let is_full = offer.queued >= offer.slots;
         let candidate = Candidate {
             id: CandidateId {
                 host,
@@ -262,6 +272,7 @@ impl Surveyor<'_> {
             fetch_bytes: offer.missing_bytes,
             compile_bytes: if offer.is_compiled { 0 } else { module_bytes },
             latency_ms: monotonic().since_ms(started),
+            wait_ms: observed.believed_wait_ms(if is_full { claimed_wait_ms } else { 0 }),
             ..self.candidate(host, offer.intensity_mg_per_kwh, is_established)?
         };
         let name = attached.and_then(|record| record.name);

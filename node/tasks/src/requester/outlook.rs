@@ -58,6 +58,7 @@ impl Context {
             fetch_bytes: 0,
             compile_bytes: 0,
             latency_ms: 0,
+            wait_ms: 0,
         };
         let rate_max = Uftns(services.reference_rate()?.0.saturating_mul(JOB_RATE_FACTOR));
         let is_usable = |row: &&QuoteRow| row.host != me && row.rate_uftns <= rate_max;

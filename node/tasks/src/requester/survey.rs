@@ -435,7 +435,10 @@ impl Surveyor<'_> {
             if self.closes_cycle(survey, record.agent) {
                 continue;
             }
-            let host = self.candidate(record.host, None, standing.is_established())?;
+            let host = Candidate {
+                latency_ms: self.context.observed(record).round_trip_ms.unwrap_or(0),
+                ..self.candidate(record.host, None, standing.is_established())?
+            };
             let candidate = agent_candidate(record, host, self.context.services.kind());
             self.add(
                 survey,
@@ -524,12 +527,13 @@ impl Surveyor<'_> {
             fetch_bytes: 0,
             compile_bytes: 0,
             latency_ms: 0,
+            wait_ms: 0,
         })
     }
 }
 
 /// Returns an attached agent as a candidate, given the candidate for its `host`.
-const fn agent_candidate(record: &Record, host: Candidate, kind: NetworkKind) -> Candidate {
+fn agent_candidate(record: &Record, host: Candidate, kind: NetworkKind) -> Candidate {
     Candidate {
         id: CandidateId {
             host: record.host,
@@ -537,12 +541,13 @@ const fn agent_candidate(record: &Record, host: Candidate, kind: NetworkKind) ->
         },
         rate: Uftns(record.price_uftns),
         slots: AGENT_SLOTS,
-        queued: record.impedance.queue_depth,
+        queued: record.impedance.load.depth(),
+        wait_ms: record.impedance.load.wait_ms.into(),
         // On a public network, a host could claim any response time.
         latency_ms: if kind.trusts_reports() {
-            record.z_us / 1_000
+            record.impedance.delay_us() / 1_000
         } else {
-            0
+            host.latency_ms
         },
         ..host
     }

@@ -108,6 +108,7 @@ impl Tasks {
             memory,
             tasks: Arc::downgrade(&retained),
             recent_failures: Mutex::default(),
+            observed_waits: Mutex::default(),
             links: Links::default(),
             commitments: Commitments::default(),
             unpacking: Arc::new(tokio::sync::Semaphore::new(UNPACKING_MAX)),

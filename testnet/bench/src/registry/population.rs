@@ -12,7 +12,7 @@ use mesh30k_membership_core::fencing::FencingToken;
 use mesh30k_membership_core::heartbeat::{
     AgentReport, BatchKind, CommittedBatch, FULL_EVERY, HostBatch,
 };
-use mesh30k_membership_core::impedance::Impedance;
+use mesh30k_membership_core::impedance::{Impedance, QueueLoad};
 use mesh30k_membership_core::lead::SectorDelta;
 use mesh30k_membership_core::registry::{AgentRegistration, Capabilities};
 use mesh30k_types::time::TimeUs;
@@ -182,7 +182,10 @@ impl Population {
                 one_way_p95_us: one_way_p50_us + numbers.below(50_000),
                 processing_p50_us,
                 processing_p95_us: processing_p50_us + numbers.below(100_000),
-                queue_depth: numbers.below(8) as u32,
+                load: QueueLoad {
+                    running: numbers.below(8) as u32,
+                    ..QueueLoad::default()
+                },
                 prepare_p95_us: 0,
             },
             reliability_ppm: Some(800_000 + numbers.below(200_000) as u32),
@@ -197,6 +200,7 @@ impl Population {
             price_uftns: numbers.below(1_000),
             name: None,
             callers: None,
+            work: None,
         }
     }
 }

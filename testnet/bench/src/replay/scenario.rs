@@ -250,6 +250,7 @@ impl Replay<'_> {
             fetch_bytes: 0,
             compile_bytes: 0,
             latency_ms: 0,
+            wait_ms: 0,
         }
     }
 

@@ -213,8 +213,7 @@ pub(super) fn report_of(agent: AgentId) -> AgentReport {
         one_way_p95_us: one_way_us + 5_000,
         processing_p50_us: 1_000,
         processing_p95_us: 2_000,
-        queue_depth: 0,
-        prepare_p95_us: 0,
+        ..Impedance::default()
     };
     AgentReport {
         impedance,

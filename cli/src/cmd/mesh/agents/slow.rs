@@ -1,4 +1,4 @@
-//! `mesh30k mesh slow`: lists the slowest agents and their bottlenecks.
+//! `mesh30k mesh slow`: lists the slowest agents, with their queues and bottlenecks.
 
 use anyhow::Result;
 use mesh30k_api::mesh::SlowRow;
@@ -23,40 +23,50 @@ pub(super) fn run(session: &Session, query: &SlowParams) -> Result<Output> {
         "agent",
         "cluster",
         "node",
+        "work",
+        "running",
+        "queued",
         "impedance",
         "bottleneck",
-        "cause",
         "tasks",
     ];
-    out.table(&headings, &[0, 2, 3, 4], agents.iter().map(cells).collect());
+    let rows = agents.iter().map(|row| cells(session, row));
+    out.table(&headings, &[0, 4, 5, 6], rows.collect());
     out.line(if agents.iter().any(|row| row.is_routed_around) {
         "Tasks are automatically routed around slow agents until they recover."
+    } else if agents.iter().any(|row| row.load.is_full()) {
+        "Tasks are routed around full hosts if another has room. More may wait on their requesters."
     } else {
         "No agent is too slow for tasks. Slow agents are routed around automatically."
     });
     Ok(out)
 }
 
-fn cells(row: &SlowRow) -> Vec<String> {
+fn cells(session: &Session, row: &SlowRow) -> Vec<String> {
     let cause = match row.bottleneck {
-        Bottleneck::Network => "network".to_owned(),
-        Bottleneck::Processing => "processing".to_owned(),
-        Bottleneck::Queue => format!("queue of {}", row.queue_depth),
-        Bottleneck::NetworkSpread => "network jitter".to_owned(),
-        Bottleneck::ProcessingSpread => "processing jitter".to_owned(),
+        Bottleneck::Network => "network",
+        Bottleneck::Processing => "processing",
+        Bottleneck::Queue => "queue",
+        Bottleneck::NetworkSpread => "network jitter",
+        Bottleneck::ProcessingSpread => "processing jitter",
     };
     let tasks = if row.is_routed_around {
         "routed around"
+    } else if row.load.is_full() {
+        "must wait"
     } else {
         "eligible"
     };
     vec![
         row.agent.to_string(),
         row.cluster.to_string(),
-        row.host.to_string(),
+        session.node_label(row.host),
+        row.name
+            .map_or_else(|| "jobs".to_owned(), |name| name.to_string()),
+        row.load.running.to_string(),
+        row.load.queued.to_string(),
         millis(row.z_us),
-        millis(row.bottleneck_us),
-        cause,
+        format!("{cause}, {}", millis(row.bottleneck_us)),
         tasks.to_owned(),
     ]
 }

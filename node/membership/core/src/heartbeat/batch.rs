@@ -15,11 +15,12 @@ use serde::{Deserialize, Serialize};
 use super::MAX_LIVE_BATCHES;
 use crate::agent_state::{AgentState, EnergySource};
 use crate::impedance::Impedance;
+use crate::sli::WorkTotals;
 
 /// Maximum number of reports in a batch, equal to the maximum number of agents per host.
 pub const MAX_REPORTS: usize = MAX_AGENTS_PER_HOST as usize;
 /// Maximum size of an encoded signed batch, in bytes.
-pub const MAX_BATCH_BYTES: usize = 160 * MAX_REPORTS;
+pub const MAX_BATCH_BYTES: usize = 192 * MAX_REPORTS;
 /// Maximum delay that a report may state (one week), in microseconds.
 pub const MAX_DELAY_US: u64 = 7 * 24 * 3_600 * 1_000_000;
 
@@ -34,7 +35,7 @@ const EXTRA_DELTA_REPORTS_MAX: usize = MAX_AGENTS_PER_BATCH / MAX_LIVE_BATCHES;
 )]
 pub struct AgentReport {
     pub agent: AgentId,
-    /// Measured delays and queue depth.
+    /// Measured delays and load.
     pub impedance: Impedance,
     /// Success rate in the last hour, smoothed with a Beta prior, in ppm. `None` without data.
     pub reliability_ppm: Option<u32>,
@@ -53,6 +54,8 @@ pub struct AgentReport {
     pub name: Option<AgentName>,
     /// The members that an attached agent allows, if it is in a private mesh and has an allowlist.
     pub callers: Option<NodeFilter>,
+    /// The running totals of the agent's jobs or calls. `None` before the first one.
+    pub work: Option<WorkTotals>,
 }
 
 /// A Bloom filter of nodes, with one bit for each id modulo 64.
@@ -97,6 +100,7 @@ impl AgentReport {
             price_uftns: 0,
             name: None,
             callers: None,
+            work: None,
         }
     }
 }

@@ -11,10 +11,10 @@ use crate::reliability::change_ppm;
 
 /// Regular heartbeat interval (5 s).
 pub const HEARTBEAT_INTERVAL_US: i64 = 5_000_000;
-/// Minimum heartbeat interval (1 s). A host reports early when an agent's state or impedance
-/// changes abruptly.
+/// Minimum heartbeat interval (1 s). A host reports early when an agent's state or delay
+/// changes abruptly. Its load changes too often for that.
 pub const MIN_HEARTBEAT_GAP_US: i64 = 1_000_000;
-/// Relative change of the impedance `Z` (20 %) that triggers an early heartbeat.
+/// Relative change of an agent's delay (20 %) that triggers an early heartbeat.
 pub const JUMP_PPM: u32 = 200_000;
 /// Number of batches between a committed full batch and the next full batch. This gives about one
 /// full batch per minute.
@@ -249,12 +249,14 @@ impl HeartbeatSender {
 
 fn is_jump(old: &AgentReport, new: &AgentReport) -> bool {
     (old.state, old.name) != (new.state, new.name)
-        || change_ppm(new.impedance.z_us(), old.impedance.z_us()) >= JUMP_PPM
+        || change_ppm(new.impedance.delay_us(), old.impedance.delay_us()) >= JUMP_PPM
 }
 
 /// Returns whether the reports differ in more than a gradual change of measurements.
 pub(super) fn is_news(old: &AgentReport, new: &AgentReport) -> bool {
-    is_jump(old, new) || has_new_facts(old, new)
+    is_jump(old, new)
+        || has_new_facts(old, new)
+        || old.impedance.load.is_full() != new.impedance.load.is_full()
 }
 
 fn has_new_facts(old: &AgentReport, new: &AgentReport) -> bool {
@@ -272,7 +274,7 @@ fn is_change(old: &AgentReport, new: &AgentReport) -> bool {
     let a = &old.impedance;
     let b = &new.impedance;
     let delays = [
-        (a.z_us(), b.z_us()),
+        (a.delay_us(), b.delay_us()),
         (a.one_way_p50_us, b.one_way_p50_us),
         (a.one_way_p95_us, b.one_way_p95_us),
         (a.processing_p50_us, b.processing_p50_us),
@@ -281,6 +283,8 @@ fn is_change(old: &AgentReport, new: &AgentReport) -> bool {
     ];
     let reliabilities = old.reliability_ppm.zip(new.reliability_ppm);
     has_new_facts(old, new)
+        || a.load != b.load
+        || old.work != new.work
         || delays
             .into_iter()
             .any(|(old, new)| change_ppm(new, old) >= NOISE_PPM && old.abs_diff(new) >= NOISE_US)

@@ -46,6 +46,33 @@ fn batch_signature_binds_key_chain_and_content() {
 }
 
 #[test]
+fn load_causes_no_extra_heartbeat_and_an_idle_host_sends_empty_deltas() {
+    let mut sender = HeartbeatSender::new(NodeId(1), 0);
+    let mut sent = Vec::new();
+    for second in 0..=30_u32 {
+        let mut report = report(1, 1_000);
+        if (3..13).contains(&second) {
+            report.impedance.load.wait_ms = second * 1_000;
+        }
+        sender.observe(report).unwrap();
+        let now = T0.plus_us(i64::from(second) * 1_000_000);
+        if let Some(batch) = sender.poll(now, Hlc::default()) {
+            sender.on_committed(batch.sequence);
+            let wait_ms = batch.reports.first().map(|it| it.impedance.load.wait_ms);
+            sent.push((second, wait_ms));
+        }
+    }
+    let busy = [
+        (0, Some(0)),
+        (5, Some(5_000)),
+        (10, Some(10_000)),
+        (15, Some(0)),
+    ];
+    assert_eq!(sent[..4], busy);
+    assert_eq!(sent[4..], [(20, None), (25, None), (30, None)]);
+}
+
+#[test]
 fn forward_has_at_most_one_batch_per_host() {
     assert!(is_plausible_forward(&[]));
     assert!(is_plausible_forward(&[

@@ -10,6 +10,7 @@ use crate::agent_state::{AgentState, EnergySource};
 use crate::heartbeat::{AgentReport, NodeFilter};
 use crate::impedance::{DEGRADED_ABOVE_SCORE, Impedance, score};
 use crate::reliability::RELIABILITY_PRIOR_PPM;
+use crate::sli::WorkTotals;
 
 /// An agent's registration on the ledger.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -36,7 +37,7 @@ pub struct Record {
     pub cluster: ClusterId,
     /// The kinds of work that the agent supports.
     pub capabilities: Capabilities,
-    /// Measured delays and queue depth.
+    /// Measured delays and load.
     pub impedance: Impedance,
     /// The impedance `Z`, in microseconds.
     pub z_us: u64,
@@ -64,6 +65,8 @@ pub struct Record {
     pub name: Option<AgentName>,
     /// The members that an attached agent allows, if it is in a private mesh and has an allowlist.
     pub callers: Option<NodeFilter>,
+    /// The running totals of the agent's jobs or calls.
+    pub work: Option<WorkTotals>,
     /// Sequence number of the last batch that reported this agent. It increases with every change.
     pub version: u64,
 }
@@ -82,11 +85,12 @@ impl Record {
         version: u64,
     ) -> Self {
         let z_us = report.impedance.z_us();
-        let score = score(z_us, registration.class);
         // People and attached agents are expected to be slow, so they are never marked as degraded.
         let may_be_slow = registration.class == AgentClass::F
             || registration.capabilities.contains(Capabilities::ATTACHED);
-        let slow = !may_be_slow && score > DEGRADED_ABOVE_SCORE;
+        // A full host is not degraded, because it still takes part in events and queues jobs.
+        let delay_score = score(report.impedance.delay_us(), registration.class);
+        let slow = !may_be_slow && delay_score > DEGRADED_ABOVE_SCORE;
         let state = if slow && report.state == AgentState::Active {
             AgentState::Degraded
         } else {
@@ -100,7 +104,7 @@ impl Record {
             capabilities: registration.capabilities,
             impedance: report.impedance,
             z_us,
-            score,
+            score: score(z_us, registration.class),
             reliability_ppm: report.reliability_ppm,
             drift_ppm: report.drift_ppm,
             state,
@@ -111,6 +115,7 @@ impl Record {
             price_uftns: report.price_uftns,
             name: report.name,
             callers: report.callers,
+            work: report.work,
             version,
         }
     }

@@ -101,7 +101,8 @@ impl Search {
             .collect()
     }
 
-    /// Returns up to `limit` hosts with a matching agent. Hosts with an active one come first.
+    /// Returns up to `limit` hosts with a matching agent. Hosts with an active one come first, and
+    /// among them those that do not admit to being full.
     ///
     /// The hosts are drawn for `requester`. They report their own speed, so Sybil hosts could take
     /// every place that went to the fastest.
@@ -117,9 +118,12 @@ impl Search {
         let matches = self.matches(registry, now);
         let mut hosts: Vec<_> = matches
             .iter()
-            .map(|record| (is_inactive(record), record.host))
+            .map(|record| {
+                let rank = (is_inactive(record), record.impedance.load.is_full());
+                (rank, record.host)
+            })
             .collect();
-        hosts.sort_by_key(|(is_inactive, host)| (*is_inactive, draw(requester, host.0)));
+        hosts.sort_by_key(|(rank, host)| (*rank, draw(requester, host.0)));
         let mut seen = BTreeSet::new();
         hosts.retain(|(_, host)| seen.insert(*host));
         hosts

@@ -10,7 +10,7 @@ use super::*;
 use crate::agent_state::AgentState;
 use crate::fencing::FencingToken;
 use crate::heartbeat::{BatchKind, HostBatch, VerifiedBatch};
-use crate::impedance::{HUMAN_HALF_US, Impedance, SCORE_MAX, score};
+use crate::impedance::{HUMAN_HALF_US, Impedance, QueueLoad, SCORE_MAX, score};
 use crate::reliability::{RELIABILITY_PRIOR_PPM, reliability_ppm};
 use crate::test_support::{batch, registration, report};
 
@@ -62,11 +62,24 @@ fn impedance_matches_formula() {
         one_way_p95_us: 14_000,
         processing_p50_us: 20_000,
         processing_p95_us: 23_000,
-        queue_depth: 5,
+        load: QueueLoad {
+            running: 2,
+            queued: 3,
+            wait_ms: 100,
+        },
         prepare_p95_us: 0,
     };
-    // 10 + 20 x 1.5 + (37 - 30) ms
-    assert_eq!(impedance.z_us(), 47_000);
+    // 10 + 20 x 1.5 + 100 + (37 - 30) ms
+    assert_eq!(impedance.z_us(), 147_000);
+}
+
+#[test]
+fn full_host_has_the_worst_score_but_is_not_degraded() {
+    let mut full = report(1, 1_000);
+    full.impedance.load.wait_ms = u32::MAX;
+    let version = mesh30k_types::wire::Hlc::default();
+    let record = Record::new(&registration(1, 1, AgentClass::C), &full, version, 1);
+    assert_eq!((record.score, record.state), (1_000, AgentState::Active));
 }
 
 #[test]

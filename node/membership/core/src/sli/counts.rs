@@ -3,6 +3,7 @@
 use borsh::{BorshDeserialize, BorshSerialize};
 use serde::{Deserialize, Serialize};
 
+use super::WorkCounts;
 use crate::registry::LogSketch;
 
 /// A ratio, stored as numerator and denominator so that it can be summed exactly.
@@ -38,7 +39,7 @@ impl Share {
     }
 }
 
-/// The raw counts behind each [`super::Sli`].
+/// The raw counts behind each [`super::Sli`], and those of the sector's work.
 #[derive(
     Clone, Debug, Default, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize,
 )]
@@ -54,6 +55,10 @@ pub struct Counts {
     pub cascade_ms: LogSketch,
     pub host_recovery_ms: LogSketch,
     pub sector_recovery_ms: LogSketch,
+    #[serde(default)]
+    pub jobs: WorkCounts,
+    #[serde(default)]
+    pub model_calls: WorkCounts,
 }
 
 impl Counts {
@@ -66,6 +71,8 @@ impl Counts {
         self.predicted.merge(other.predicted);
         self.conflicts.merge(other.conflicts);
         self.availability.merge(other.availability);
+        self.jobs.merge(other.jobs);
+        self.model_calls.merge(other.model_calls);
         for (own, theirs) in [
             (&mut self.cascade_ms, &other.cascade_ms),
             (&mut self.host_recovery_ms, &other.host_recovery_ms),

@@ -88,8 +88,11 @@ impl Generation {
         let terms = open.terms;
         let _running = services.running.enter(terms.agent);
         self.await_listed_file(&open).await?;
+        let queued_at = monotonic();
         let (_slot, mut pending) = self.queue(open, account).await?;
         self.gate.start()?;
+        let executor = &self.host.executor;
+        executor.count_start(Some(terms.agent), monotonic().since_ms(queued_at));
         let parameters = services.attached.parameters(terms.agent);
         let consumption = Consumption {
             parameters,
@@ -138,6 +141,7 @@ impl Generation {
         };
         let wall_us = monotonic_us().saturating_sub(started_us);
         if outcome.is_err() {
+            executor.count_failure(Some(terms.agent));
             services
                 .metrics
                 .count_task(TaskOutcome::Stopped, wall_us, 0);

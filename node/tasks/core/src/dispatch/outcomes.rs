@@ -32,6 +32,11 @@ impl Dispatcher<'_> {
             .map_or(0, |attempt| attempt.unfrozen_ms(now))
     }
 
+    /// Returns whether a candidate has offered a free slot for each part that is placed on it.
+    pub(crate) fn has_slot_for_each_part(&self, on: CandidateId) -> bool {
+        self.scheduler.excess(on) == 0
+    }
+
     /// Judges a result. The times are those of [`crate::schedule::Scheduler::on_result`].
     pub fn on_result(
         &mut self,

@@ -11,6 +11,7 @@ use super::checkpoints::Copying;
 use super::collect::{Obtained, Verification};
 use super::{AttemptError, AttemptId, AttemptSpec, Driver, Effects};
 use crate::group::PartStart;
+use crate::observed::TimedJob;
 use crate::order::Work;
 use crate::record::{Event, LiveRuns};
 use crate::run::{CallError, Delivery, Outcome, Phase, Plan, RunCommand, Started, View};
@@ -29,6 +30,9 @@ pub(super) struct Attempt<E: Effects> {
     pub(super) reservation: Option<Reservation>,
     /// False until the run's link has it.
     pub(super) is_ordered: bool,
+    /// The time of the order, until the first delivery. `None` if a wait would not be the host's
+    /// fault.
+    timed_from: Option<TimeMs>,
     pub(super) seen: Observation,
     pub(super) copying: Copying,
     /// The host's latest delivery, once the run has ended.
@@ -104,6 +108,7 @@ impl<E: Effects> Attempt<E> {
             inputs: None,
             reservation: None,
             is_ordered: false,
+            timed_from: None,
             seen: Observation::default(),
             copying: Copying::default(),
             delivery: None,
@@ -263,6 +268,7 @@ impl<E: Effects> Driver<'_, E> {
             None => {}
             Some(Outcome::NeedsFunds(least)) => self.raise_limit(id, least),
             Some(Outcome::Withheld(delivery) | Outcome::Finished(delivery)) => {
+                self.note_wait(id, &delivery);
                 self.on_delivery(id, delivery);
             }
             Some(Outcome::Withdrawn) => self.end_attempt(id, Err(AttemptError::Withdrawn)),
@@ -347,6 +353,7 @@ impl<E: Effects> Driver<'_, E> {
 
     fn order(&mut self, id: AttemptId) {
         let plan = self.plan(id);
+        let should_start_at_once = !self.is_group() && self.dispatcher.has_slot_for_each_part(id.1);
         let Some((attempt, plan)) = self.attempts.get_mut(&id).zip(plan) else {
             return;
         };
@@ -359,6 +366,9 @@ impl<E: Effects> Driver<'_, E> {
             .map(|at| self.effects.system_time().since_ms(at));
         self.effects.order(&attempt.spec, inputs, plan, age_ms);
         attempt.is_ordered = true;
+        if should_start_at_once && attempt.spec.ordered_at.is_none() {
+            attempt.timed_from = Some(self.effects.now());
+        }
         attempt.state = State::Following;
 
         // The driver may have changed its mind, or chosen a start time, before the order.
@@ -419,6 +429,26 @@ impl<E: Effects> Driver<'_, E> {
             };
             self.effects.log(Event::PartStarted { part: id.0, start });
         }
+    }
+
+    /// Only a WASI job is timed, because only its fuel tells how long it should have run.
+    fn note_wait(&mut self, id: AttemptId, delivery: &Delivery<E::Source>) {
+        let Some(attempt) = self.attempts.get_mut(&id) else {
+            return;
+        };
+        let (Some(ordered_at), Work::Job(job)) = (attempt.timed_from.take(), &attempt.spec.work)
+        else {
+            return;
+        };
+
+        let timed = TimedJob {
+            elapsed_ms: self.effects.now().since_ms(ordered_at),
+            run_ms: delivery.report.wall_us / 1_000,
+            fuel: delivery.report.fuel,
+            input_bytes: job.stdin.size,
+        };
+        let wait_ms = timed.wait_ms(&attempt.spec.target.candidate);
+        self.effects.note_wait(id.1.host, wait_ms);
     }
 
     fn on_run_failed(&mut self, id: AttemptId, error: CallError) {

@@ -147,6 +147,9 @@ pub trait Effects: PaymentEffects {
     fn report_forgery(&mut self, receipt: &TaskReceipt, found: Hash);
     /// Estimates the emissions of a reported run.
     fn footprint(&self, report: &TaskReport, energy_mj: u64) -> Option<Footprint>;
+    /// Remembers, for all tasks of the node, how long a job has waited on a host that offered a
+    /// free slot.
+    fn note_wait(&mut self, host: NodeId, wait_ms: u64);
     /// Counts the emissions of an attempt whose result is missing or not needed.
     fn count_lost(&mut self, host: NodeId, energy: RunEnergy);
 }

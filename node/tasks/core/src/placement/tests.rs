@@ -132,7 +132,10 @@ fn reported_speed_does_not_change_the_order_on_a_public_network() {
             policy,
             health,
             now: NOW,
-            order: Order::DrawnFor(NodeId(9)),
+            order: Order::Believed {
+                requester: NodeId(9),
+                observed: &|_| Observed::default(),
+            },
         };
         rank(mesh, &PlacementRequest::default(), 1)
             .unwrap()
@@ -144,6 +147,40 @@ fn reported_speed_does_not_change_the_order_on_a_public_network() {
         [order_with_liar(2), order_with_liar(3)],
         [order_with_liar(1), order_with_liar(1)]
     );
+}
+
+#[test]
+fn public_order_follows_the_round_trip_and_the_longer_of_two_waits() {
+    let [near, far, admits_wait, hides_wait] = [1, 2, 3, 4];
+    let registry = &view(&[near, far, admits_wait, hides_wait].map(|agent| {
+        let mut report = report(agent, 1);
+        report.impedance.load.wait_ms = if agent == admits_wait { 5_000 } else { 0 };
+        report
+    }));
+    let observed = |record: &Record| Observed {
+        round_trip_ms: Some(if record.agent.0 == far { 400 } else { 20 }),
+        wait_ms: if record.agent.0 == hides_wait {
+            30_000
+        } else {
+            0
+        },
+    };
+    for requester in (10..20).map(NodeId) {
+        let mesh = MeshView {
+            registry,
+            freezes: &ActiveFreezes::new(),
+            policy: &Policy::default(),
+            health: &HealthView::default(),
+            now: NOW,
+            order: Order::Believed {
+                requester,
+                observed: &observed,
+            },
+        };
+        let ranked = rank(mesh, &PlacementRequest::default(), 1).unwrap();
+        let agents: Vec<_> = ranked.iter().map(|record| record.agent.0).collect();
+        assert_eq!(agents, [near, far, admits_wait, hides_wait]);
+    }
 }
 
 #[test]

@@ -42,6 +42,10 @@ const WINDOW_ROUND_TRIPS: u64 = 3;
 /// Even an empty part takes a slot for about this long.
 const PART_MS_MIN: u64 = 3;
 
+/// A survey that has a candidate waits between these times for further ones.
+const SURVEY_WAIT_MS_MIN: u64 = 200;
+const SURVEY_WAIT_MS_MAX: u64 = 4_000;
+
 /// Identifies a candidate: a host's sandbox, or one attached agent.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct CandidateId {
@@ -75,6 +79,9 @@ pub struct Candidate {
     /// The measured round-trip time, or the response time that an attached agent reports in a
     /// private mesh.
     pub latency_ms: u64,
+    /// The expected wait behind other work, from the candidate's impedance. It counts until the
+    /// task has a result from there.
+    pub wait_ms: u64,
 }
 
 /// The scheduler's choice for one part.
@@ -127,6 +134,31 @@ impl Candidate {
             fetch_bytes: 0,
             compile_bytes: 0,
             latency_ms: 0,
+            wait_ms: 0,
+        }
+    }
+
+    /// Returns how long a survey that has found this candidate waits for others. A quick survey
+    /// waits as long as the task would wait here, so that a near, full host hides no far, idle one.
+    pub fn survey_wait_ms(&self, is_quick: bool) -> u64 {
+        if is_quick {
+            self.wait_ms.clamp(SURVEY_WAIT_MS_MIN, SURVEY_WAIT_MS_MAX)
+        } else {
+            SURVEY_WAIT_MS_MAX
+        }
+    }
+
+    /// Returns the predicted time for fetching and compiling before a task's first part.
+    pub(crate) const fn first_setup_ms(&self, input_bytes: u64) -> u64 {
+        let fetch_ms = self.fetch_ms(self.fetch_bytes.saturating_add(input_bytes));
+        fetch_ms.saturating_add(self.compile_bytes / COMPILE_BYTES_PER_MS)
+    }
+
+    const fn fetch_ms(&self, bytes: u64) -> u64 {
+        if self.is_local {
+            0
+        } else {
+            bytes / FETCH_BYTES_PER_MS
         }
     }
 }
@@ -374,18 +406,11 @@ impl Scheduler {
 
     /// Returns the predicted time for fetching and compiling.
     fn setup_ms(&self, candidate: &Candidate, input_bytes: u64) -> u64 {
-        let load = self.load(candidate);
-        let (fetch_bytes, compile_bytes) = if load.part_ms.is_some() {
-            (0, 0)
+        if self.has_delivered(candidate.id) {
+            candidate.fetch_ms(input_bytes)
         } else {
-            (candidate.fetch_bytes, candidate.compile_bytes)
-        };
-        let fetch_ms = if candidate.is_local {
-            0
-        } else {
-            fetch_bytes.saturating_add(input_bytes) / FETCH_BYTES_PER_MS
-        };
-        fetch_ms.saturating_add(compile_bytes / COMPILE_BYTES_PER_MS)
+            candidate.first_setup_ms(input_bytes)
+        }
     }
 
     /// Returns the allowed candidates that are within a quarter of the best on the preferred
@@ -436,18 +461,24 @@ impl Scheduler {
             .saturating_add(load.running)
             .checked_div(candidate.slots)
             .unwrap_or(0);
-        let run_ms = self
-            .part_ms(candidate)
-            .saturating_mul(u64::from(ahead).saturating_add(1));
+        let part_ms = self.part_ms(candidate);
+        // The work of others may be much longer than this task's parts.
+        let wait_ms = if load.part_ms.is_some() {
+            0
+        } else {
+            candidate.wait_ms
+        };
+        let queue_ms = part_ms.saturating_mul(ahead.into()).max(wait_ms);
         // A candidate that has refused for some time is expected to refuse for as long again.
         let refusing_ms = load.refusing_since.map_or(0, |since| now.since_ms(since));
         [
             candidate.latency_ms,
+            queue_ms,
             refusing_ms,
             self.setup_ms(candidate, input_bytes),
         ]
         .into_iter()
-        .fold(run_ms, u64::saturating_add)
+        .fold(part_ms, u64::saturating_add)
     }
 
     /// Returns the expected run time of a part. A candidate without a result is assumed to be as

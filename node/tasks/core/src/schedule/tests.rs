@@ -21,6 +21,7 @@ pub(crate) fn host(node: u64) -> Candidate {
         fetch_bytes: 0,
         compile_bytes: 0,
         latency_ms: 1,
+        wait_ms: 0,
     }
 }
 
@@ -34,6 +35,20 @@ fn first_choice(prefer: Prefer, candidates: &[Candidate]) -> u64 {
         .id
         .host
         .0
+}
+
+#[test]
+fn far_idle_host_beats_a_near_one_with_a_long_wait() {
+    let near = Candidate {
+        wait_ms: 5_000,
+        ..host(1)
+    };
+    let far = Candidate {
+        latency_ms: 300,
+        ..host(2)
+    };
+    assert!(near.survey_wait_ms(true) > far.latency_ms);
+    assert_eq!(first_choice(Prefer::Fast, &[near, far]), 2);
 }
 
 #[test]

@@ -268,6 +268,14 @@ impl Effects for NodeEffects<'_> {
             .footprint(energy_mj, grid, &payer)
     }
 
+    fn note_wait(&mut self, host: NodeId, wait_ms: u64) {
+        if wait_ms > 0 {
+            tracing::debug!(%host, wait_ms, "a job waited on a host that had offered a free slot");
+        }
+        let mut waits = self.shared.context.observed_waits.lock();
+        waits.on_wait(host, wait_ms, monotonic());
+    }
+
     fn count_lost(&mut self, host: NodeId, energy: RunEnergy) {
         self.shared.count_lost_attempt(host, energy);
     }

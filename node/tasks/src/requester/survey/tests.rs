@@ -30,6 +30,7 @@ fn agent(number: u64, z_us: u64, price_uftns: u64, kind: NetworkKind) -> Candida
         fetch_bytes: 0,
         compile_bytes: 0,
         latency_ms: 0,
+        wait_ms: 0,
     };
     agent_candidate(
         &Record {

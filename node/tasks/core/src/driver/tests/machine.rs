@@ -314,6 +314,8 @@ impl Effects for Machine {
         None
     }
 
+    fn note_wait(&mut self, _host: NodeId, _wait_ms: u64) {}
+
     fn count_lost(&mut self, _: NodeId, _: RunEnergy) {}
 }
 

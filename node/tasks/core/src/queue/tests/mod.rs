@@ -71,6 +71,30 @@ fn simulate(backlogs: &[(Claim, u64)], until_ms: u64) -> Vec<Vec<u64>> {
 }
 
 #[test]
+fn waiting_time_grows_only_while_the_host_is_full_or_work_waits() {
+    let figures = |queue: &Queue, now_ms| {
+        let load = queue.load(true, now_ms);
+        (load.running, load.queued, load.wait_ms)
+    };
+    let mut queue = queue(8);
+    let first = queue.enter(claim(1, 4), 0);
+    admitted(&mut queue, 0);
+    assert_eq!(figures(&queue, 1_000), (1, 0, 0));
+
+    let second = queue.enter(claim(1, 4), 1_000);
+    admitted(&mut queue, 1_000);
+    assert_eq!(figures(&queue, 3_000), (2, 0, 2_000));
+
+    let reserved = queue.reserve(claim(2, 8), 3_000);
+    queue.leave(first, 4_000);
+    assert_eq!(figures(&queue, 9_000), (1, 1, 6_000));
+
+    queue.leave(second, 9_000);
+    queue.leave(reserved, 9_000);
+    assert_eq!(figures(&queue, 99_000), (0, 0, 0));
+}
+
+#[test]
 fn highest_priority_runs_first_then_fifo() {
     let mut queue = queue(8);
     let purposes = [

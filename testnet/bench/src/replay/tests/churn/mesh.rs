@@ -27,6 +27,7 @@ use mesh30k_membership_core::heartbeat::{
 use mesh30k_membership_core::registry::{Record, Registry, RegistryView};
 use mesh30k_membership_core::test_support::{batch, report};
 use mesh30k_runtime::roster::Roster;
+use mesh30k_tasks_core::observed::Observed;
 use mesh30k_tasks_core::placement::{MeshView, Order, PlacementError, PlacementRequest, rank};
 use mesh30k_types::time::TimeUs;
 
@@ -195,7 +196,10 @@ impl Mesh {
             policy: &Policy::default(),
             health: &self.health,
             now: self.now,
-            order: Order::DrawnFor(requester),
+            order: Order::Believed {
+                requester,
+                observed: &|_| Observed::default(),
+            },
         };
         let request = PlacementRequest {
             capabilities: Capabilities::COMPUTE,
