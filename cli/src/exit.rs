@@ -114,15 +114,15 @@ impl ExitCode {
     /// programs use these codes too.
     pub(crate) const fn of_failure(code: FailureCode) -> Self {
         use FailureCode::{
-            Absent, Blocked, Budget, Busy, Declined, Draining, Exited, Failed, Forbidden, Frozen,
-            Incomplete, Internal, Invalid, LimitReached, NotFound, Preempted, TimedOut,
-            Unavailable,
+            Absent, Blocked, Budget, Busy, Declined, Displaced, Draining, Exited, Failed,
+            Forbidden, Frozen, Incomplete, Internal, Invalid, LimitReached, NotFound, Preempted,
+            TimedOut, Unavailable,
         };
         match code {
             Busy | Absent | Draining | Declined | Frozen | Forbidden | NotFound | Budget
             | LimitReached | Invalid => Self::Refused,
-            Unavailable | Preempted | Failed | Internal | TimedOut | Incomplete | Exited
-            | Blocked => Self::Failed,
+            Unavailable | Preempted | Displaced | Failed | Internal | TimedOut | Incomplete
+            | Exited | Blocked => Self::Failed,
         }
     }
 

@@ -1,8 +1,8 @@
 //! Queries for a task's scheduling priority and price, and for the stake of its host.
 
 use super::{
-    Answer, State, account, attested_purpose, bond, emergency, jail, listing, named, network_kind,
-    node, parameters, regions, split_rejection, tip,
+    Answer, State, account, attested_purpose, bond, emergencies, emergency, jail, listing, named,
+    network_kind, node, parameters, regions, split_rejection, tip,
 };
 use crate::defence::Defence;
 use crate::features::escrow::{
@@ -47,12 +47,18 @@ pub fn purpose_counts(state: State<'_>, requester: &AccountId, purpose: Purpose)
     )
 }
 
-/// Returns whether the account's attested region has an active emergency.
+/// Returns whether the account's attested region has an active emergency. A private mesh believes
+/// its members, who may work for any region.
 fn has_emergency(state: State<'_>, id: &AccountId) -> Answer<bool> {
+    let now = tip(state)?.time;
+    if network_kind(state)?.trusts_reports() {
+        let records = emergencies(state)?;
+        return Ok(records.iter().any(|(_, record)| record.is_active(now)));
+    }
+
     let Some(region) = account(state, id)?.and_then(|account| account.attested_region()) else {
         return Ok(false);
     };
-    let now = tip(state)?.time;
     Ok(emergency(state, region)?.is_some_and(|record| record.is_active(now)))
 }
 
@@ -76,7 +82,6 @@ pub fn scheduling_priority(
         vulnerable: region.is_some_and(|region| lists.vulnerable_list.contains(&region)),
         emergency: has_emergency(state, requester)?,
         renewable_ppm: host.renewable_ppm,
-        waited_ms: 0,
     })
 }
 

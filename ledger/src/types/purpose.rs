@@ -45,6 +45,11 @@ impl Purpose {
         }
     }
 
+    /// Returns whether the purpose ranks below the default. Such work gives way to all other work.
+    pub const fn is_below_default(self) -> bool {
+        self.factor_milli(true) < Self::GeneralResearch.factor_milli(true)
+    }
+
     /// Returns whether the purpose can rank above the default. Such a purpose raises a task's
     /// priority only after reviewers have attested it for the requester.
     pub const fn needs_attestation(self) -> bool {

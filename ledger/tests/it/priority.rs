@@ -14,23 +14,22 @@ use proptest::prelude::*;
 fn standing() -> impl Strategy<Value = SchedulingPriority> {
     let purpose = (0..Purpose::ALL.len()).prop_map(|at| Purpose::ALL[at]);
     let flags = (any::<bool>(), any::<bool>(), any::<bool>());
-    (purpose, flags, 0..=1_000_000_u32, 0..100_000_000_u64).prop_map(
-        |(purpose, (access, vulnerable, emergency), renewable_ppm, waited_ms)| SchedulingPriority {
+    (purpose, flags, 0..=1_000_000_u32).prop_map(
+        |(purpose, (access, vulnerable, emergency), renewable_ppm)| SchedulingPriority {
             purpose,
             access,
             vulnerable,
             emergency,
             renewable_ppm,
-            waited_ms,
         },
     )
 }
 
 proptest! {
     #[test]
-    fn extra_hour_of_waiting_outranks_everything(one in standing(), other in standing()) {
-        let longer = SchedulingPriority { waited_ms: other.waited_ms + 3_600_000, ..one };
-        prop_assert!(priority_milli(&longer) >= priority_milli(&other));
+    fn purpose_below_the_default_ranks_below_every_other(one in standing(), other in standing()) {
+        let is_outranked = one.purpose.is_below_default() && !other.purpose.is_below_default();
+        prop_assert!(!is_outranked || priority_milli(&one) < priority_milli(&other));
     }
 
     #[test]
@@ -41,7 +40,6 @@ proptest! {
             SchedulingPriority { vulnerable: true, ..one },
             SchedulingPriority { emergency: true, ..one },
             SchedulingPriority { renewable_ppm: one.renewable_ppm.saturating_add(more).min(1_000_000), ..one },
-            SchedulingPriority { waited_ms: one.waited_ms + u64::from(more), ..one },
         ] {
             prop_assert!(priority_milli(&better) >= now);
         }
@@ -56,7 +54,6 @@ fn priority_factors_match_specification() {
         vulnerable: false,
         emergency: false,
         renewable_ppm: 0,
-        waited_ms: 0,
     };
     let milli: Vec<_> = Purpose::ALL
         .iter()

@@ -31,6 +31,7 @@ use mesh30k_sandbox::energy::Energy;
 use mesh30k_sandbox::{DiskGuard, FuelMeter, Reserved, Run, SandboxError, StartGate};
 use mesh30k_tasks_core::attached::{CallChain, Usage};
 use mesh30k_tasks_core::order::{ReservationId, RunId, Work};
+use mesh30k_tasks_core::queue::{Displacer, GivingWay};
 use mesh30k_tasks_core::reservations::Reservations;
 use mesh30k_types::agent_name::AgentName;
 use mesh30k_types::blob::{BlobRef, Tree};
@@ -43,7 +44,7 @@ use tokio::sync::{mpsc, watch};
 
 pub(crate) use self::archive::Archive;
 use self::calls::WaitingCalls;
-pub(crate) use self::checkpoint::{HeldCheckpoint, RunCheckpoints};
+pub(crate) use self::checkpoint::{HeldCheckpoint, RunCheckpoints, stopped_by_host};
 pub use self::jobs::{JobTable, ListedJob, NewJob};
 pub(crate) use self::listings::check_task_listings;
 use self::listings::{ListingBudget, Listings, check_listings};
@@ -61,21 +62,22 @@ use crate::wire::{LOG_BYTES_MAX, RunKey};
 /// Delay before a check tries again to enter a full sandbox queue.
 const BUSY_PAUSE: Duration = Duration::from_millis(100);
 
-/// The scheduling priority of checks, and of this node's own WASI jobs.
+/// The scheduling priority of checks and of loaded models.
 pub(crate) const DEFAULT_PRIORITY: SchedulingPriority = SchedulingPriority {
     purpose: Purpose::GeneralResearch,
     access: false,
     vulnerable: false,
     emergency: false,
     renewable_ppm: 0,
-    waited_ms: 0,
 };
 
 /// Who a job runs for. The owner's limits apply only to foreign jobs.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Origin {
-    /// The job's priority in the queue, if another node or another user of this node has sent it.
-    pub(crate) foreign_priority: Option<SchedulingPriority>,
+    /// True if another node or another user of this node has sent the job.
+    pub(crate) is_foreign: bool,
+    pub(crate) priority: SchedulingPriority,
+    pub(crate) giving_way: GivingWay,
     /// The named token that submitted the task on the requester's node.
     pub(crate) token: Option<AgentName>,
     /// The grant whose resources the run takes over.
@@ -87,7 +89,9 @@ pub(crate) struct Origin {
 impl Origin {
     /// This node's owner, without a reservation.
     pub(crate) const OWN: Self = Self {
-        foreign_priority: None,
+        is_foreign: false,
+        priority: DEFAULT_PRIORITY,
+        giving_way: GivingWay::Never,
         token: None,
         reservation: None,
         is_held: false,
@@ -96,13 +100,10 @@ impl Origin {
     /// Returns another node's owner, without a reservation.
     pub(crate) const fn foreign(priority: SchedulingPriority) -> Self {
         Self {
-            foreign_priority: Some(priority),
+            is_foreign: true,
+            priority,
             ..Self::OWN
         }
-    }
-
-    pub(crate) const fn is_foreign(&self) -> bool {
-        self.foreign_priority.is_some()
     }
 }
 
@@ -467,7 +468,7 @@ impl Executor {
                     // A token's job holds its listings while it is queued. With a reservation, the
                     // cores bound them.
                     let is_limited =
-                        options.origin.is_foreign() || !options.chain.caller.has_owner_rights();
+                        options.origin.is_foreign || !options.chain.caller.has_owner_rights();
                     let _permit = if is_limited && options.origin.reservation.is_none() {
                         inputs
                             .count_listings(&self.listings.queued, &job.mounts)
@@ -539,7 +540,7 @@ impl Executor {
                 wall_us, energy, ..
             }) => (TaskOutcome::Failed, *wall_us, energy.energy_mj),
             Err(Failure {
-                code: FailureCode::Preempted,
+                code: FailureCode::Preempted | FailureCode::Displaced,
                 ..
             }) => (TaskOutcome::Stopped, 0, 0),
             Err(failure) if failure.code.retry() == Retry::Later => (TaskOutcome::Refused, 0, 0),
@@ -586,6 +587,26 @@ impl Executor {
             .ledger
             .reader()
             .read(|state| query::scheduling_priority(state, account, purpose, &me))?)
+    }
+
+    /// Returns the priority in this node's separate pool for its own WASI jobs, which needs no
+    /// attestation.
+    const fn own_wasi_priority(purpose: Purpose) -> SchedulingPriority {
+        SchedulingPriority {
+            purpose,
+            ..DEFAULT_PRIORITY
+        }
+    }
+
+    /// Returns why a job that gave way has no result.
+    fn displaced_by(
+        &self,
+        Displacer {
+            person, purpose, ..
+        }: Displacer,
+    ) -> Failure {
+        let user = person.label(self.services.name_of(person.node));
+        Failure::displaced(format!("the job gave way to a job of {user} for {purpose}"))
     }
 
     /// Runs a job again to check a receipt. Returns `None` if the job is still running after about
@@ -700,14 +721,18 @@ impl Executor {
             disk: self.disk_guard(),
             person: self.shareholder(inputs.requester, origin.token),
             reserved: self.reserved_ticket(inputs.requester, origin.reservation),
-            priority: origin.foreign_priority.unwrap_or(DEFAULT_PRIORITY),
-            is_foreign: origin.is_foreign(),
+            priority: origin.priority,
+            giving_way: origin.giving_way,
+            is_foreign: origin.is_foreign,
             timeout: Duration::from_millis(services.settings.wall_ms),
             meter,
             gate,
         };
         let (execution, machine) = with_machine_usage(Box::pin(services.sandbox.run(run))).await;
-        let execution = execution?;
+        let execution = execution.map_err(|error| match error {
+            SandboxError::Displaced(displacer) => self.displaced_by(displacer),
+            other => other.into(),
+        })?;
         let energy = self.energy.of_wasi(&execution, machine);
         let blobs = services.blobs.clone();
         let me = services.me();

@@ -21,11 +21,9 @@ use mesh30k_runtime::request::Request as _;
 use mesh30k_runtime::supervise::{spawn, spawn_restarted};
 use mesh30k_runtime::{access, lanes};
 use mesh30k_tasks_core::caller::Caller;
-use mesh30k_tasks_core::person::Person;
 use mesh30k_tasks_core::run::{Commands, StartTimes, Watch};
 use mesh30k_tasks_core::spec::AgentQuery;
 use mesh30k_tasks_core::status::{PartResult, TaskStatus};
-use mesh30k_types::blob::BlobRef;
 use mesh30k_types::failure::Failure;
 use mesh30k_types::native::{Environment, EnvironmentKind};
 use tokio::sync::{Semaphore, mpsc};
@@ -47,8 +45,8 @@ use crate::verifier::Verifier;
 use crate::wire::{
     AttestRequest, CheckpointRequest, ContextListRequest, ContextTicketRequest, ContextsRequest,
     DataRequest, FilesRequest, HoldingsRequest, LogRequest, LogTailsRequest, MESSAGE_BYTES_MAX,
-    OfferFor, OfferRequest, PaidRequest, RanksRequest, Refusable, Reservation, RunOrder,
-    RunUsageRequest, SumRequest, TaskCall, USAGE_RUNS_MAX, UnreserveRequest, UsageRequest,
+    OfferRequest, PaidRequest, RanksRequest, Refusable, Reservation, RunOrder, RunUsageRequest,
+    SumRequest, TaskCall, USAGE_RUNS_MAX, UnreserveRequest, UsageRequest,
 };
 
 /// Maximum number of concurrent requests from other nodes. Further requests are refused as busy.
@@ -381,11 +379,7 @@ impl TaskHandle {
     pub async fn quotes(&self) -> Result<QuotesAnswer, TaskError> {
         let own = self
             .host
-            .offer(
-                self.services.me().into(),
-                OfferFor::Wasm(BlobRef::of(b"")),
-                Vec::new(),
-            )
+            .offer(self.services.me(), OfferRequest::for_quote())
             .await;
         self.tasks.quotes(&own).await
     }
@@ -491,11 +485,7 @@ impl TaskHandle {
         self.services.check_member(from.id)?;
         Ok(match call {
             TaskCall::Offer(request) => {
-                let person = Person {
-                    node: from.id,
-                    token: request.token,
-                };
-                let offer = self.host.offer(person, request.program, request.mounts);
+                let offer = self.host.offer(from.id, request);
                 OfferRequest::answer(&Ok(offer.await?))
             }
             TaskCall::Commands(batch) => {

@@ -143,6 +143,18 @@ impl Services {
             .map(|node| node.record.clone())
     }
 
+    /// Returns a member's name, or else its node's number.
+    pub(crate) fn name_of(&self, node: NodeId) -> String {
+        match self
+            .ledger
+            .reader()
+            .read(|state| query::member(state, node))
+        {
+            Ok(Some(member)) => member.name.to_string(),
+            Ok(None) | Err(_) => format!("node {node}"),
+        }
+    }
+
     /// Checks that a node was not removed. It may still be registered, until others have replaced
     /// it as a validator.
     ///

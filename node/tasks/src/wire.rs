@@ -14,7 +14,7 @@ use mesh30k_tasks_core::contexts::Version;
 pub use mesh30k_tasks_core::order::ReservationId;
 use mesh30k_tasks_core::order::{Quote, RunId, Signed, Work};
 use mesh30k_tasks_core::pool::UsageReport;
-use mesh30k_tasks_core::queue::Holding;
+use mesh30k_tasks_core::queue::{GivingWay, Holding};
 use mesh30k_tasks_core::reservations::LONG_POLL_MS;
 use mesh30k_tasks_core::run::{self, Applied, Changes, Commands, StartTimes, Superseded, Watch};
 use mesh30k_types::agent_name::AgentName;
@@ -106,6 +106,19 @@ pub struct OfferRequest {
     pub mounts: Vec<BlobRef>,
     /// The named token that submitted the task, or `None` for the node's owner.
     pub token: Option<AgentName>,
+    pub purpose: Purpose,
+}
+
+impl OfferRequest {
+    /// Returns the request for a host's price and load for any WASI job.
+    pub(crate) fn for_quote() -> Self {
+        Self {
+            program: OfferFor::Wasm(BlobRef::of(b"")),
+            mounts: Vec::new(),
+            token: None,
+            purpose: Purpose::default(),
+        }
+    }
 }
 
 /// See [`TaskCall::Sum`].
@@ -153,8 +166,8 @@ pub struct CheckpointOffer {
     pub latest: Option<(Checkpoint, Ticket)>,
     /// What the job's user must know about its checkpoints.
     pub warning: Option<String>,
-    /// True if the run was stopped before its program had finished.
-    pub is_stopped: bool,
+    /// Why the run was stopped, if that was before its program had finished.
+    pub stop: Option<Failure>,
 }
 
 /// See [`TaskCall::Files`].
@@ -258,6 +271,22 @@ pub struct RunOrder {
     pub reservation: Option<ReservationId>,
     /// True if the run prepares everything, and then waits for [`StartTimes`].
     pub is_held: bool,
+    /// True if the host may stop the run for more important work.
+    pub may_restart: bool,
+}
+
+impl RunOrder {
+    /// Returns what happens to the run if more important work needs its resources.
+    pub(crate) fn giving_way(&self) -> GivingWay {
+        match &self.work {
+            _ if !self.may_restart => GivingWay::Never,
+            Work::Call(_) => GivingWay::Never,
+            // A host is paid only for a result, so it keeps the work that it has done.
+            Work::Job(_) if self.payment.is_some() => GivingWay::Suspend,
+            Work::Native(job) if job.checkpoint.is_some() => GivingWay::Checkpoint,
+            Work::Job(_) | Work::Native(_) => GivingWay::Restart,
+        }
+    }
 }
 
 /// How a run will be paid. A later order for the same run replaces the limit.
@@ -322,6 +351,8 @@ pub struct HostOffer {
     pub slots: u32,
     /// The work that is running or waiting, in the unit of `slots`.
     pub queued: u32,
+    /// Number of further parts that could start if less important jobs gave way to them.
+    pub displaceable: u32,
     /// Bytes of the module and the mounts that the host does not have from this requester.
     pub missing_bytes: u64,
     pub is_compiled: bool,

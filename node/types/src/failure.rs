@@ -126,6 +126,8 @@ codes! {
     Draining, draining, Later, "The host takes no new work until its owner resumes it. The work \
         has not started.";
     Preempted, preempted, Later, "The host's owner has stopped the work. This does not count as a failed run.";
+    Displaced, displaced, Later, "The job gave way to a more important one. This does not count as \
+        a failed run.";
 }
 
 impl Failure {
@@ -168,15 +170,15 @@ impl Failure {
     #[must_use]
     pub fn claimed_by_peer(self, is_frozen: bool) -> Self {
         use FailureCode::{
-            Absent, Blocked, Budget, Busy, Declined, Draining, Exited, Failed, Forbidden, Frozen,
-            Incomplete, Internal, Invalid, LimitReached, NotFound, Preempted, TimedOut,
-            Unavailable,
+            Absent, Blocked, Budget, Busy, Declined, Displaced, Draining, Exited, Failed,
+            Forbidden, Frozen, Incomplete, Internal, Invalid, LimitReached, NotFound, Preempted,
+            TimedOut, Unavailable,
         };
         let code = match self.code {
             Frozen if !is_frozen => Unavailable,
             Internal | NotFound | Budget | LimitReached | TimedOut | Incomplete => Failed,
             Busy | Absent | Unavailable | Declined | Failed | Frozen | Forbidden | Invalid
-            | Exited | Blocked | Draining | Preempted => self.code,
+            | Exited | Blocked | Draining | Preempted | Displaced => self.code,
         };
         let printable = self
             .detail

@@ -7,7 +7,7 @@ use anyhow::{Context as _, Result, bail};
 use clap::Args;
 use clap::builder::{PossibleValuesParser, TypedValueParser};
 use mesh30k_api::tasks::{
-    MAX_COST_DEFAULT, Minimum, Prefer, TaskOptions, TaskSpec, Verify, check_name,
+    MAX_COST_DEFAULT, Minimum, Prefer, Program, TaskOptions, TaskSpec, Verify, check_name,
 };
 use mesh30k_client::ApiClient;
 use mesh30k_ledger::types::{NodeId, Purpose, Uftns};
@@ -140,10 +140,32 @@ struct Payment {
     verify: Option<Verify>,
     /// Purpose of the task, which sets its priority on a busy host [default: general-research]
     ///
+    /// A job for luxury or proof-of-work gives way to all others. In an emergency, a job with
+    /// --checkpoint gives way to disaster-response.
     /// On a public network, a purpose ranks above the default only after reviewers have attested it
     /// for the account. `mesh30k market carbon declare --help` lists the values.
     #[arg(long, help_heading = "Placement")]
     purpose: Option<Purpose>,
+}
+
+/// Tells the submitter of a job below the default purpose what other work will do to it.
+fn note_giving_way(spec: &TaskSpec, purpose: Purpose) {
+    if !purpose.is_below_default() {
+        return;
+    }
+
+    let effect = match &spec.program {
+        Program::Native(native) if spec.may_restart() && native.checkpoint.is_some() => {
+            "stops for other work, and continues later from its checkpoint"
+        }
+        Program::Native(_) if spec.may_restart() => {
+            "stops for other work, and starts again from the beginning; --checkpoint DIR keeps its \
+             progress"
+        }
+        Program::Wasm(_) if spec.may_restart() => "gives way to other work, and runs later",
+        _ => "starts only when no other work waits",
+    };
+    note(format_args!("a job for {purpose} {effect}"));
 }
 
 /// A task that is ready to submit: its blobs are in the node, and the node may pay for it.
@@ -273,6 +295,7 @@ impl Request {
         host_paths::check(&client, &mut spec)?;
         if let Some(purpose) = self.payment.purpose {
             payer::note_unattested(&client, wallet.as_ref(), purpose)?;
+            note_giving_way(&spec, purpose);
         }
         if let Some(wallet) = &wallet {
             spec.options.mandate = payer::mandate(

@@ -210,6 +210,7 @@ impl From<Failure> for OpenAiError {
             Code::Absent
             | Code::Draining
             | Code::Preempted
+            | Code::Displaced
             | Code::Unavailable
             | Code::Failed
             | Code::Internal => (StatusCode::SERVICE_UNAVAILABLE, "model_unavailable", true),

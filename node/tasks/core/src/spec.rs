@@ -341,6 +341,22 @@ impl TaskOptions {
 }
 
 impl TaskSpec {
+    /// Returns whether a host may stop a running part for more important work, so that it runs
+    /// again later.
+    pub const fn may_restart(&self) -> bool {
+        let is_repeatable = !self.options.at_most_once && !self.options.is_group();
+        match &self.program {
+            Program::Wasm(_) => is_repeatable,
+            Program::Native(native) => {
+                let connectivity = native.connectivity;
+                is_repeatable
+                    && connectivity.idle_timeout_ms.is_none()
+                    && connectivity.ranks.is_none()
+            }
+            Program::Agent(_) => false,
+        }
+    }
+
     /// Returns the program and the arguments of the first part. A call to an agent has none.
     pub fn first_command(&self) -> impl Iterator<Item = &str> {
         let shared = match &self.program {

@@ -4,6 +4,7 @@ use std::fmt::Display;
 
 use borsh::{BorshDeserialize, BorshSerialize};
 use mesh30k_ledger::types::plain_line;
+use mesh30k_tasks_core::queue::Displacer;
 use mesh30k_types::failure::Failure;
 
 /// The reason why a job has no result. A program that crashes or reaches one of the job's limits
@@ -26,6 +27,9 @@ pub enum SandboxError {
     /// A held run was frozen, or has missed its start time.
     #[error("{0}")]
     NotStarted(String),
+    /// The run was stopped for a more important job.
+    #[error("the job gave way to one for {}", .0.purpose)]
+    Displaced(Displacer),
 }
 
 impl SandboxError {
@@ -40,7 +44,10 @@ impl SandboxError {
         | Self::Busy(text)
         | Self::Stopped(text)
         | Self::Host(text)
-        | Self::NotStarted(text)) = &mut self;
+        | Self::NotStarted(text)) = &mut self
+        else {
+            return Self::Host("the worker claims that its job was displaced".to_owned());
+        };
         *text = printable(text);
         self
     }
@@ -51,6 +58,7 @@ impl From<SandboxError> for Failure {
         match error {
             SandboxError::BadModule(detail) => Self::invalid(detail),
             SandboxError::NotStarted(detail) => Self::unavailable(detail),
+            SandboxError::Displaced(_) => Self::displaced(error.to_string()),
             SandboxError::Busy(detail) => Self::busy(detail),
             SandboxError::Stopped(detail) | SandboxError::Host(detail) => Self::failed(detail),
         }

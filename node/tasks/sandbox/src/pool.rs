@@ -3,7 +3,9 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use mesh30k_tasks_core::queue::{Claim, Demand, GpuState, Holding, Queue, QueueLoad, Ticket, Turn};
+use mesh30k_tasks_core::queue::{
+    Claim, Demand, Displacer, GpuState, Holding, Queue, QueueLoad, Ticket, Turn,
+};
 use mesh30k_tasks_core::reservations::Place;
 use mesh30k_types::native::{Capacity, GpuMemory};
 use parking_lot::{Mutex, MutexGuard};
@@ -15,7 +17,8 @@ use crate::error::SandboxError;
 /// A machine's resources, and the runs that hold them or wait for them.
 pub struct Pool {
     state: Mutex<State>,
-    offer_changed: Notify,
+    /// Signals that some run may have to give up its resources.
+    recalls: Notify,
     created: Instant,
 }
 
@@ -47,7 +50,7 @@ impl Pool {
         };
         Arc::new(Self {
             state: Mutex::new(state),
-            offer_changed: Notify::new(),
+            recalls: Notify::new(),
             created: Instant::now(),
         })
     }
@@ -72,6 +75,11 @@ impl Pool {
         self.state()
             .queue
             .slots_and_load(needs, gpu_share_bytes, is_foreign)
+    }
+
+    /// See [`Queue::displaceable_slots`].
+    pub fn displaceable_slots(&self, claim: Claim) -> u32 {
+        self.state().queue.displaceable_slots(claim)
     }
 
     /// See [`Queue::load`].
@@ -119,7 +127,7 @@ impl Pool {
     pub(crate) fn offer(&self, cpus: u32) {
         if self.capacity(true).cpus != cpus {
             self.change(|state, _| state.queue.offer(cpus));
-            self.offer_changed.notify_waiters();
+            self.recalls.notify_waiters();
         }
     }
 
@@ -179,8 +187,8 @@ impl Pool {
         )
     }
 
-    /// Changes the state, starts the queued runs that fit, and evicts those that the queue has no
-    /// room for.
+    /// Changes the state, starts the queued runs that fit, evicts those that the queue has no room
+    /// for, and tells running ones to give way.
     fn change<T>(&self, change: impl FnOnce(&mut State, u64) -> T) -> T {
         let mut state = self.state();
         let now_ms = self.now_ms();
@@ -190,8 +198,11 @@ impl Pool {
                 waiter.send_replace(true);
             }
         }
-        while let Some(ticket) = state.queue.evict(now_ms) {
+        while let Some(ticket) = state.queue.evict() {
             state.waiters.remove(&ticket);
+        }
+        if state.queue.displace(now_ms) {
+            self.recalls.notify_waiters();
         }
         result
     }
@@ -256,19 +267,35 @@ impl Grant {
             .change(|state, now_ms| state.queue.park(self.ticket, now_ms));
     }
 
-    /// Gives up the cores if foreign runs hold more than are offered. Returns whether it did.
-    pub(crate) fn park_if_surplus(&self) -> bool {
+    /// See [`Queue::park_if_wanted`].
+    pub(crate) fn park_if_wanted(&self) -> bool {
         self.pool
-            .change(|state, now_ms| state.queue.park_if_surplus(self.ticket, now_ms))
+            .change(|state, now_ms| state.queue.park_if_wanted(self.ticket, now_ms))
     }
 
     /// Waits until the owner has taken this run's cores back. The caller suspends the run until
     /// [`Self::resume`] returns.
     pub async fn preempted(&self) {
         loop {
-            let changed = self.pool.offer_changed.notified();
-            if self.park_if_surplus() {
+            let changed = self.pool.recalls.notified();
+            if self.park_if_wanted() {
                 return;
+            }
+            changed.await;
+        }
+    }
+
+    /// Returns the job for which this run must stop, if there is one.
+    pub fn displacer(&self) -> Option<Displacer> {
+        self.pool.state().queue.displacer(self.ticket)
+    }
+
+    /// Waits until this run must stop for a more important one.
+    pub async fn displaced(&self) -> Displacer {
+        loop {
+            let changed = self.pool.recalls.notified();
+            if let Some(displacer) = self.displacer() {
+                return displacer;
             }
             changed.await;
         }
@@ -305,6 +332,7 @@ mod tests {
 
     use mesh30k_ledger::features::priority::SchedulingPriority;
     use mesh30k_ledger::types::{NodeId, Purpose};
+    use mesh30k_tasks_core::queue::GivingWay;
 
     use super::*;
 
@@ -317,11 +345,7 @@ mod tests {
     fn claim(node: NodeId, purpose: Purpose) -> Claim {
         let priority = SchedulingPriority {
             purpose,
-            access: false,
-            vulnerable: false,
-            emergency: false,
-            renewable_ppm: 0,
-            waited_ms: 0,
+            ..SchedulingPriority::default()
         };
         Claim {
             person: node.into(),
@@ -329,6 +353,7 @@ mod tests {
             needs: CORE,
             gpu_share_bytes: None,
             is_foreign: false,
+            giving_way: GivingWay::Never,
         }
     }
 

@@ -7,7 +7,7 @@ use std::time::Duration;
 use mesh30k_ledger::features::priority::SchedulingPriority;
 use mesh30k_ledger::types::Hash;
 use mesh30k_tasks_core::person::Person;
-use mesh30k_tasks_core::queue::Ticket;
+use mesh30k_tasks_core::queue::{GivingWay, Ticket};
 use mesh30k_types::blob::{BlobRef, Tree};
 use mesh30k_types::job::Job;
 use mesh30k_types::output::Exit;
@@ -36,6 +36,7 @@ pub struct Run {
     /// The reservation whose resources the run takes over.
     pub reserved: Option<Ticket>,
     pub priority: SchedulingPriority,
+    pub giving_way: GivingWay,
     /// True if another node has sent the job.
     pub is_foreign: bool,
     /// Limit on wall time. Time spent compiling, queued, paused or waiting for a core does not

@@ -233,13 +233,14 @@ impl Sandbox {
                 biased;
                 reply = timer.limit(process.receive()) => reply?,
                 error = watchdog.overrun(run.meter.used()) => return Err(error),
+                displacer = grant.displaced() => return Err(SandboxError::Displaced(displacer)),
             };
             match reply {
                 Reply::Progress(used) if used <= limits.fuel => {
                     run.meter.record(used);
                     // Even at the lowest priority, one worker per core takes a noticeable share of
                     // a large machine.
-                    if run.is_foreign && grant.park_if_surplus() {
+                    if run.is_foreign && grant.park_if_wanted() {
                         process.set_suspended(true);
                         run.gate.parked_until(grant.resume()).await;
                         process.set_suspended(false);
@@ -294,6 +295,7 @@ impl Sandbox {
             person,
             priority,
             is_foreign,
+            giving_way,
             ..
         } = *run;
         let wanted_bytes = run
@@ -309,6 +311,7 @@ impl Sandbox {
                 needs,
                 gpu_share_bytes: None,
                 is_foreign,
+                giving_way,
             },
             run.reserved,
         )

@@ -8,14 +8,14 @@ use std::time::Duration;
 
 use mesh30k_ledger::features::escrow::EnergyMethod;
 use mesh30k_ledger::features::priority::SchedulingPriority;
-use mesh30k_ledger::types::{AgentId, Hash, NodeId, Purpose, Skill, TimeMs};
+use mesh30k_ledger::types::{AgentId, Hash, NodeId, Skill, TimeMs};
 use mesh30k_runtime::clock::monotonic_us;
 use mesh30k_sandbox::energy::Energy;
 use mesh30k_sandbox::{Grant, Pool};
 use mesh30k_tasks_core::attached::{CallChain, Done, Offer, OfferKind, Usage, WorkError};
 use mesh30k_tasks_core::order::{AgentCall, RunId};
 use mesh30k_tasks_core::person::Person;
-use mesh30k_tasks_core::queue::{Claim, QueueLoad, Ticket};
+use mesh30k_tasks_core::queue::{Claim, GivingWay, QueueLoad, Ticket};
 use mesh30k_types::agent_name::AgentName;
 use mesh30k_types::failure::Failure;
 use mesh30k_types::native::Capacity;
@@ -56,6 +56,7 @@ pub(super) fn call_claim(person: Person, priority: SchedulingPriority) -> Claim 
         needs,
         gpu_share_bytes: None,
         is_foreign: false,
+        giving_way: GivingWay::Never,
     }
 }
 
@@ -224,16 +225,12 @@ impl Executor {
         let attached = &self.services.attached;
         let _waiting = self.calls.counts.enter(call.agent);
         let reserved = self.reserved_ticket(inputs.requester, options.origin.reservation);
-        let priority = match options.origin.foreign_priority {
-            Some(priority) => priority,
-            None => self.priority(&self.services.account(), Purpose::default())?,
-        };
         let slot = self
             .acquire_slot(
                 call.agent,
                 inputs.requester,
                 options.origin.token,
-                priority,
+                options.origin.priority,
                 reserved,
             )
             .await?;

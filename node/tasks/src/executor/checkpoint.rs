@@ -28,8 +28,8 @@ pub(crate) struct HeldCheckpoint {
 pub(crate) struct RunCheckpoints {
     pub(crate) latest: Option<HeldCheckpoint>,
     pub(crate) warning: Option<String>,
-    /// True if the run was stopped before its program had finished.
-    pub(crate) is_stopped: bool,
+    /// Why the run was stopped, if that was before its program had finished.
+    pub(crate) stop: Option<Failure>,
 }
 
 /// Imports the snapshots of one run.
@@ -43,6 +43,11 @@ pub(super) struct Importer {
     resumed_ms: u64,
     /// The blob of each staged copy that was imported.
     imported: BTreeMap<u64, Lease>,
+}
+
+/// Returns the reason for a stop that this host's owner or a restart has caused.
+pub(crate) fn stopped_by_host() -> Failure {
+    Failure::unavailable("the host has stopped the run")
 }
 
 impl HeldCheckpoint {
@@ -115,7 +120,7 @@ impl Importer {
                 _ = self.published.send_replace(RunCheckpoints {
                     latest,
                     warning,
-                    is_stopped: false,
+                    stop: None,
                 })
             }
             Err(error) => {

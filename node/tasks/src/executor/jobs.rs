@@ -363,7 +363,7 @@ impl Executor {
                 (
                     JobKind::Native,
                     printable(command),
-                    self.needs(&job.resources, options.origin.is_foreign())?,
+                    self.needs(&job.resources, options.origin.is_foreign)?,
                 )
             }
             Work::Job(job) => {

@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use mesh30k_api::jobs::JobKind;
 use mesh30k_sandbox::{Grant, StartGate};
 use mesh30k_tasks_core::person::Person;
-use mesh30k_tasks_core::queue::{Claim, GpuNeed, GpuState};
+use mesh30k_tasks_core::queue::{Claim, GivingWay, GpuNeed, GpuState};
 use mesh30k_types::agent_name::AgentName;
 use mesh30k_types::failure::Failure;
 use mesh30k_types::native::Capacity;
@@ -148,6 +148,7 @@ impl Executor {
             needs,
             gpu_share_bytes,
             is_foreign: true,
+            giving_way: GivingWay::Never,
         };
         let granted = async { Ok(services.sandbox.pool().acquire_for_model(claim).await) };
         // Otherwise the runtime could make a busy task yield, although there is room.

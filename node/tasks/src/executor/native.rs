@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use futures::future::OptionFuture;
 use mesh30k_ledger::codec::encode;
-use mesh30k_ledger::types::{Hash, Purpose};
+use mesh30k_ledger::types::Hash;
 use mesh30k_native::{CacheLease, FileQueries, NativeRun};
 use mesh30k_sandbox::{Grant, StartGate};
 use mesh30k_tasks_core::order::RunId;
@@ -20,7 +20,7 @@ use mesh30k_types::native::{
 use mesh30k_types::output::Exit;
 use tokio::sync::watch;
 
-use super::checkpoint::Importer;
+use super::checkpoint::{Importer, stopped_by_host};
 use super::{
     Access, Archive, DialingJob, Executor, Finished, Inputs, LiveRun, RunOptions, check_listings,
 };
@@ -144,7 +144,7 @@ impl Executor {
         file_queries: FileQueries,
     ) -> Result<Finished, Failure> {
         let services = &self.services;
-        let is_foreign = options.origin.is_foreign();
+        let is_foreign = options.origin.is_foreign;
         if inputs.requester == services.me() && options.origin.token.is_some() {
             self.check_confinement().await?;
         }
@@ -152,10 +152,6 @@ impl Executor {
             self.check_required_confinement().await?;
         }
         let needs = self.needs(&job.resources, is_foreign)?;
-        let priority = match options.origin.foreign_priority {
-            Some(priority) => priority,
-            None => self.priority(&services.account(), Purpose::default())?,
-        };
         options.gate.thawed().await;
         // Building an environment can take minutes, during which the job must not hold cores.
         let prefix = match &job.environment {
@@ -182,7 +178,8 @@ impl Executor {
         let reserved = self.reserved_ticket(inputs.requester, options.origin.reservation);
         let claim = Claim {
             person,
-            priority,
+            priority: options.origin.priority,
+            giving_way: options.origin.giving_way,
             needs,
             gpu_share_bytes: job.resources.gpu_memory_bytes,
             is_foreign,
@@ -270,13 +267,22 @@ impl Executor {
         };
         let ((execution, machine), _) =
             tokio::join!(running, OptionFuture::from(importer.map(Importer::run)));
-        let execution = execution?;
+        let displaced = grant.displacer().map(|by| self.displaced_by(by));
+        drop(grant);
+
+        // A program that finished before it had to give way has its result.
+        let execution = execution.map_err(|failure| displaced.clone().unwrap_or(failure))?;
         if execution.exit == Exit::Stopped {
+            let stop = match displaced {
+                Some(displaced) if job.checkpoint.is_none() => return Err(displaced),
+                Some(displaced) => displaced,
+                None => stopped_by_host(),
+            };
             options
                 .checkpoints
-                .send_modify(|checkpoints| checkpoints.is_stopped = true);
+                .send_modify(|checkpoints| checkpoints.stop = Some(stop));
         }
-        drop(grant);
+
         let energy = self.energy.of_native(&execution, cards, machine);
         let output = match execution.archive {
             mesh30k_native::Archive::InMemory(bytes) => {
@@ -407,7 +413,7 @@ fn as_options(request: &ResourceRequest) -> String {
         .collect()
 }
 
-/// Suspends a job when it must not run, and stops it when its gate says so.
+/// Suspends a job when it must not run, and stops it when its gate says so or it must give way.
 async fn control(
     grant: &Grant,
     gate: &StartGate,
@@ -418,6 +424,7 @@ async fn control(
     tokio::select! {
         biased;
         () = gate.stopped() => {}
+        _ = grant.displaced() => {}
         () = suspend_when_needed(grant, gate, parked_max, suspend) => {}
     }
     // A job that has given up its cores may use its grace period. A frozen one is killed.

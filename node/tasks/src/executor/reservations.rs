@@ -3,20 +3,21 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use mesh30k_ledger::features::priority::SchedulingPriority;
 use mesh30k_ledger::types::{NodeId, Purpose};
 use mesh30k_runtime::clock::monotonic;
 use mesh30k_runtime::shared_tick;
 use mesh30k_sandbox::{Pool, Reserved};
 use mesh30k_tasks_core::person::Person;
-use mesh30k_tasks_core::queue::{Claim, Ticket};
+use mesh30k_tasks_core::queue::{Claim, GivingWay, Ticket};
 use mesh30k_tasks_core::reservations::{LONG_POLL_MS, Reservations};
 use mesh30k_types::agent_name::AgentName;
 use mesh30k_types::failure::Failure;
 use parking_lot::MutexGuard;
 use tokio::time::timeout;
 
+use super::Executor;
 use super::calls::call_claim;
-use super::{DEFAULT_PRIORITY, Executor};
 use crate::wire::{OfferFor, Reservation, ReservationId};
 
 /// Maximum number of reservations of all nodes. Their polls take at most half of the concurrent
@@ -101,6 +102,50 @@ impl Executor {
         .accountable()
     }
 
+    /// Returns how many parts of `person` could start by displacing other jobs.
+    pub(crate) fn displaceable_slots(
+        &self,
+        person: Person,
+        program: &OfferFor,
+        purpose: Purpose,
+    ) -> Result<u32, Failure> {
+        let sandbox = &self.services.sandbox;
+        let is_foreign = self.is_foreign(person);
+        let ((pool, needs), gpu_share_bytes) = match program {
+            OfferFor::Native(wanted) => {
+                let needs = self.needs(&wanted.resources, is_foreign)?;
+                ((sandbox.pool(), needs), wanted.resources.gpu_memory_bytes)
+            }
+            // As in the rest of an offer, only the cores of a WASI job count.
+            OfferFor::Wasm(_) => (sandbox.pool_and_needs(0, is_foreign), None),
+            OfferFor::Agent(_) => return Ok(0),
+        };
+
+        let priority = if matches!(program, OfferFor::Wasm(_)) && !is_foreign {
+            Self::own_wasi_priority(purpose)
+        } else {
+            self.priority_of_node(person.node, purpose)?
+        };
+        Ok(pool.displaceable_slots(Claim {
+            person,
+            priority,
+            needs,
+            gpu_share_bytes,
+            is_foreign,
+            giving_way: GivingWay::Never,
+        }))
+    }
+
+    fn priority_of_node(
+        &self,
+        requester: NodeId,
+        purpose: Purpose,
+    ) -> Result<SchedulingPriority, Failure> {
+        let node = self.services.node(requester);
+        let node = node.ok_or_else(|| Failure::unavailable("the requester is not registered"))?;
+        self.priority(&node.account, purpose)
+    }
+
     async fn wait_for_turn(
         &self,
         requester: NodeId,
@@ -136,23 +181,14 @@ impl Executor {
             node: requester,
             token: wanted.token,
         });
-        let purpose = if requester == services.me() {
-            Purpose::default()
-        } else {
-            wanted.purpose
-        };
-        let account_priority = || {
-            let node = services
-                .node(requester)
-                .ok_or_else(|| Failure::unavailable("the requester is not registered"))?;
-            self.priority(&node.account, purpose)
-        };
+        let account_priority = || self.priority_of_node(requester, wanted.purpose);
         let claim = |priority, needs| Claim {
             person,
             priority,
             needs,
             gpu_share_bytes: None,
             is_foreign,
+            giving_way: GivingWay::Never,
         };
         match &wanted.program {
             OfferFor::Native(requirements) => {
@@ -183,7 +219,7 @@ impl Executor {
                 let priority = if is_foreign {
                     account_priority()?
                 } else {
-                    DEFAULT_PRIORITY
+                    Self::own_wasi_priority(wanted.purpose)
                 };
                 Ok((Arc::clone(pool), claim(priority, needs)))
             }

@@ -1,7 +1,6 @@
 //! Admits the jobs of this node's tokens. Their holders are other users, who must not gain the
 //! owner's rights.
 
-use mesh30k_ledger::types::Purpose;
 use mesh30k_native::Confinement;
 use mesh30k_tasks_core::caller::Caller;
 use mesh30k_tasks_core::order::Work;
@@ -45,21 +44,25 @@ impl Executor {
             node: self.services.me(),
             token,
         });
+        let purpose = submission.spec.options.purpose.unwrap_or_default();
+        let is_wasi = matches!(work, Work::Job(_));
         match work {
-            Work::Job(job) if is_foreign => self.check_limits(job)?,
-            Work::Job(job) if is_login => return self.check_limits(job).map(|()| Origin::OWN),
+            Work::Job(job) if is_foreign || is_login => self.check_limits(job)?,
             Work::Native(job) if is_foreign => check_listings(&job.mounts)?,
-            _ => {
-                return Ok(Origin {
-                    token,
-                    ..Origin::OWN
-                });
-            }
+            _ => {}
         }
-        let priority = self.priority(&self.services.account(), Purpose::default())?;
+
+        let priority = if is_wasi && !is_foreign {
+            Self::own_wasi_priority(purpose)
+        } else {
+            self.priority(&self.services.account(), purpose)?
+        };
         Ok(Origin {
+            // The owner's limits do not apply to the slots of agents.
+            is_foreign: is_foreign && !matches!(work, Work::Call(_)),
+            priority,
             token,
-            ..Origin::foreign(priority)
+            ..Origin::OWN
         })
     }
 

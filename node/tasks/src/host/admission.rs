@@ -107,6 +107,7 @@ impl Host {
                 token: order.token,
                 reservation,
                 is_held: order.is_held,
+                giving_way: order.giving_way(),
                 ..foreign
             })
         };

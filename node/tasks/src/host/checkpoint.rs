@@ -45,7 +45,7 @@ impl Host {
                 .latest
                 .map(|held| (held.checkpoint, ticket(held.checkpoint.tree))),
             warning: checkpoints.warning,
-            is_stopped: checkpoints.is_stopped,
+            stop: checkpoints.stop,
         })
     }
 

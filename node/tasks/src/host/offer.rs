@@ -13,7 +13,7 @@ use mesh30k_types::native::Requirements;
 use super::Host;
 use crate::executor::NativeOffer;
 use crate::services::{blocking, now};
-use crate::wire::{HostOffer, OfferFor};
+use crate::wire::{HostOffer, OfferFor, OfferRequest};
 
 /// Maximum number of offers that read directory listings at a time.
 const LISTING_READERS_MAX: usize = 2;
@@ -42,12 +42,17 @@ impl Host {
     /// Returns this host's price and load, and how much of a task's shared files it lacks.
     pub(crate) async fn offer(
         &self,
-        person: Person,
-        program: OfferFor,
-        blobs: Vec<BlobRef>,
+        from: NodeId,
+        request: OfferRequest,
     ) -> Result<HostOffer, Failure> {
         let services = &self.services;
-        let from = person.node;
+        let OfferRequest {
+            program,
+            mounts,
+            token,
+            purpose,
+        } = request;
+        let person = Person { node: from, token };
         if !matches!(program, OfferFor::Agent(_)) {
             self.executor.kill_switch.check_node_thawed()?;
         }
@@ -63,6 +68,10 @@ impl Host {
             }
             OfferFor::Agent(agent) => self.agent_availability(*agent, from)?,
         };
+        let displaceable = self
+            .executor
+            .displaceable_slots(person, &program, purpose)?;
+
         let module = if let OfferFor::Wasm(module) = program {
             Some(module)
         } else {
@@ -71,7 +80,7 @@ impl Host {
         let missing_module = module.filter(|module| !services.blobs.contains(from, module));
         let module_bytes = missing_module.map_or(0, |module| module.size);
         let missing_bytes = self
-            .missing_bytes(from, blobs)
+            .missing_bytes(from, mounts)
             .await
             .saturating_add(module_bytes);
         // Whether a module is compiled must not tell a requester what others run here.
@@ -95,6 +104,7 @@ impl Host {
             quote,
             slots,
             queued,
+            displaceable,
             missing_bytes,
             is_compiled,
             intensity_mg_per_kwh,

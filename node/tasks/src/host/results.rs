@@ -23,7 +23,7 @@ use tokio::time::sleep;
 use super::Host;
 use super::payment::{Payment, PaymentTerms};
 use super::run::Run;
-use crate::executor::{Archive, HeldCheckpoint, RunCheckpoints};
+use crate::executor::{Archive, HeldCheckpoint, RunCheckpoints, stopped_by_host};
 use crate::services::{Services, blocking, now};
 
 /// Delay before a result that the disk did not take is written again. Meanwhile it is delivered
@@ -55,7 +55,7 @@ struct StoredResult {
     payment: Option<PaymentTerms>,
     result: RunResult<StoredOutput>,
     checkpoint: Option<Checkpoint>,
-    is_stopped: bool,
+    stop: Option<Failure>,
 }
 
 #[derive(BorshSerialize, BorshDeserialize)]
@@ -171,7 +171,7 @@ impl Host {
         run.checkpoints.send_replace(RunCheckpoints {
             latest,
             warning,
-            is_stopped: stored.is_stopped,
+            stop: stored.stop,
         });
         let output_bytes = run
             .result
@@ -218,9 +218,9 @@ pub(super) fn write(
     stopped: Option<&RunResult>,
 ) -> Result<(), Failure> {
     let _storing = run.storing.lock();
-    let (result, is_stopped) = match (run.result.get(), stopped) {
-        (Some(result), _) => (result, run.checkpoints.borrow().is_stopped),
-        (None, Some(stopped)) => (stopped, true),
+    let (result, stop) = match (run.result.get(), stopped) {
+        (Some(result), _) => (result, run.checkpoints.borrow().stop.clone()),
+        (None, Some(stopped)) => (stopped, Some(stopped_by_host())),
         (None, None) => return Ok(()),
     };
     let latest = run.checkpoints.borrow().latest.clone();
@@ -248,7 +248,7 @@ pub(super) fn write(
         payment,
         result: result.with_output(output),
         checkpoint: latest.map(|held| held.checkpoint),
-        is_stopped,
+        stop,
     };
     let mut batch = Batch::default();
     batch.put(Table::Results, &serial.to_be_bytes(), &encode(&stored));

@@ -38,13 +38,13 @@ impl SharedTask {
         Ok(offer)
     }
 
-    /// Stores a run's latest checkpoint. Returns whether the run was stopped before its program had
+    /// Stores a run's latest checkpoint. Returns why the run was stopped, if its program had not
     /// finished. `fetched` keeps the blobs for the next copy.
     pub(super) async fn copy_checkpoint(
         &self,
         spec: &AttemptSpec,
         fetched: &Mutex<Vec<Lease>>,
-    ) -> Result<bool, Failure> {
+    ) -> Result<Option<Failure>, Failure> {
         let offer = self.ask_for_checkpoint(spec).await?;
         let newer = offer.latest.filter(|(checkpoint, _)| {
             self.task
@@ -59,7 +59,7 @@ impl SharedTask {
         // The host may delete its copy after this.
         let synced = self.task.sync().await;
         synced.map_err(|error| Failure::internal(error.to_string()))?;
-        Ok(offer.is_stopped)
+        Ok(offer.stop.map(|stop| stop.claimed_by_peer(false)))
     }
 
     async fn store_checkpoint(

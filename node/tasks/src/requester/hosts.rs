@@ -16,12 +16,10 @@ use mesh30k_tasks_core::schedule::net_mg_per_kwh;
 use mesh30k_tasks_core::spec::Prefer;
 use mesh30k_tasks_core::sybil::{Standing, shortlist};
 use mesh30k_tasks_core::trust::HostOwner;
-use mesh30k_types::agent_name::AgentName;
-use mesh30k_types::blob::BlobRef;
 use mesh30k_types::failure::Failure;
 
 use super::context::Context;
-use crate::wire::{HostOffer, OfferFor, OfferRequest};
+use crate::wire::{HostOffer, OfferRequest};
 
 /// The agents to survey, each with its host's standing.
 pub(super) type Shortlist = Vec<(Arc<Record>, Standing)>;
@@ -56,15 +54,7 @@ impl Context {
 
     /// Returns a host's name for messages: its member name if that is known, and else its id.
     pub(crate) fn name_of(&self, host: NodeId) -> String {
-        match self
-            .services
-            .ledger
-            .reader()
-            .read(|state| query::member(state, host))
-        {
-            Ok(Some(member)) => member.name.to_string(),
-            Ok(None) | Err(_) => format!("node {host}"),
-        }
+        self.services.name_of(host)
     }
 
     /// Returns what this node has measured of an agent's host.
@@ -140,26 +130,6 @@ impl Context {
         })
     }
 
-    /// Asks one host for an offer for parts with this program and these mounts.
-    pub(super) async fn offer(
-        &self,
-        host: NodeId,
-        program: OfferFor,
-        mounts: Vec<BlobRef>,
-        token: Option<AgentName>,
-    ) -> Result<HostOffer, Failure> {
-        Ok(self
-            .call(
-                host,
-                OfferRequest {
-                    program,
-                    mounts,
-                    token,
-                },
-            )
-            .await?)
-    }
-
     /// Asks the hosts that a task would survey for their quotes. `own` is this node's offer.
     pub(super) async fn quotes(
         &self,
@@ -185,8 +155,7 @@ impl Context {
             if host == services.me() {
                 return own.clone();
             }
-            self.offer(host, OfferFor::Wasm(BlobRef::of(b"")), Vec::new(), None)
-                .await
+            Ok(self.call(host, OfferRequest::for_quote()).await?)
         });
         let offers = join_all(offers).await;
         for ((host, bond_uftns), offer) in bonds.into_iter().zip(offers) {

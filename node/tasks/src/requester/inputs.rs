@@ -116,8 +116,10 @@ impl SharedTask {
             token: submission.token_name,
             reservation,
             is_held: options.together,
+            may_restart: submission.spec.may_restart(),
         };
         let origin = Origin {
+            giving_way: order.giving_way(),
             reservation,
             is_held: options.together,
             ..inputs.origin

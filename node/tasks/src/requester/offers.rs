@@ -25,7 +25,7 @@ use tokio::time::{Instant, timeout_at};
 
 use super::hosts::Shortlist;
 use super::survey::{SLOTS_MAX, Survey, Surveyor};
-use crate::wire::OfferFor;
+use crate::wire::{OfferFor, OfferRequest};
 
 /// Maximum duration of a survey. It covers the first connection to a host behind a distant relay.
 const SURVEY_MAX: Duration = Duration::from_secs(15);
@@ -244,11 +244,13 @@ impl Surveyor<'_> {
             Program::Agent(_) => (OfferFor::Agent(agent.clone()?), 0),
         };
         let started = monotonic();
-        let trees = submission.spec.program.trees().collect();
-        let offer = self
-            .context
-            .offer(host, program, trees, submission.token_name)
-            .await?;
+        let request = OfferRequest {
+            program,
+            mounts: submission.spec.program.trees().collect(),
+            token: submission.token_name,
+            purpose: submission.spec.options.purpose.unwrap_or_default(),
+        };
+        let offer = self.context.call(host, request).await?;
         let rate = match &attached {
             Some(record) => Uftns(record.price_uftns),
             None if submission.is_native() => Uftns::ZERO,
@@ -269,6 +271,7 @@ impl Surveyor<'_> {
             rate,
             slots: offer.slots.clamp(1, slots_max),
             queued: offer.queued,
+            displaceable: offer.displaceable.min(slots_max),
             fetch_bytes: offer.missing_bytes,
             compile_bytes: if offer.is_compiled { 0 } else { module_bytes },
             latency_ms: monotonic().since_ms(started),

@@ -20,6 +20,7 @@ use mesh30k_types::failure::Failure;
 use super::context::Context;
 use super::hosts::Shortlist;
 use crate::attached::check_delegate;
+use crate::wire::OfferFor;
 
 /// Maximum number of slots that a host on a public network is believed to have.
 pub(super) const SLOTS_MAX: u32 = 64;
@@ -341,6 +342,7 @@ impl Surveyor<'_> {
                     Candidate {
                         slots: load.slots,
                         queued,
+                        displaceable: self.own_displaceable(&OfferFor::Wasm(module)),
                         compile_bytes,
                         ..idle
                     },
@@ -358,6 +360,8 @@ impl Surveyor<'_> {
                         let candidate = Candidate {
                             slots: offer.slots.max(1),
                             queued: offer.queued,
+                            displaceable: self
+                                .own_displaceable(&OfferFor::Native(program.requirements())),
                             ..idle
                         };
                         survey.targets.push(target(candidate, offer.fingerprint));
@@ -368,6 +372,15 @@ impl Surveyor<'_> {
             Program::Agent(_) => {}
         }
         Ok(())
+    }
+
+    /// Returns how many parts could start on this node by displacing other jobs.
+    fn own_displaceable(&self, program: &OfferFor) -> u32 {
+        let purpose = self.submission.spec.options.purpose.unwrap_or_default();
+        let executor = &self.context.executor;
+        let slots = executor.displaceable_slots(self.submission.person(), program, purpose);
+        // The run reports the same error.
+        slots.unwrap_or(0)
     }
 
     fn add_own_agents(&self, survey: &mut Survey, agents: &AgentQuery) -> Result<(), StateError> {
@@ -526,6 +539,7 @@ impl Surveyor<'_> {
             queued: 0,
             fetch_bytes: 0,
             compile_bytes: 0,
+            displaceable: 0,
             latency_ms: 0,
             wait_ms: 0,
         })

@@ -133,6 +133,7 @@ pub fn samples() -> Vec<(&'static str, Vec<u8>)> {
         }),
         inputs: vec![b"a".to_vec()],
         is_held: false,
+        may_restart: true,
         resume: None,
         chain: mesh30k_tasks_core::attached::CallChain {
             remaining_ms: Some(1_000),
@@ -205,6 +206,7 @@ pub fn samples() -> Vec<(&'static str, Vec<u8>)> {
                     program: OfferFor::Wasm(blob),
                     mounts: vec![blob],
                     token: None,
+                    purpose: Purpose::default(),
                 }
                 .into(),
             ),

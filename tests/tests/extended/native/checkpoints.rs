@@ -278,7 +278,7 @@ impl Witness {
 }
 
 #[track_caller]
-fn wait_for(user: &Member, command: &str, words: &str) {
+pub(super) fn wait_for(user: &Member, command: &str, words: &str) {
     wait_until(words, OUTCOME_TIMEOUT, || {
         let output = start(user, "poll", &format!("mesh30k {command}")).ended();
         if output.stdout.contains(words) {

@@ -3,6 +3,7 @@
 mod batch;
 mod callers;
 mod checkpoints;
+mod displacement;
 mod failures;
 mod host_data;
 mod images;

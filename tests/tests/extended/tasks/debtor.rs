@@ -153,5 +153,6 @@ fn order(agent: &AttachedRow, ticket: &[u8]) -> RunOrder {
         token: None,
         reservation: None,
         is_held: false,
+        may_restart: false,
     }
 }

@@ -6,7 +6,7 @@ use mesh30k_ledger::types::TimeMs;
 
 use super::window::Head;
 use super::{Action, Backlog, Class, Demand, HostLoad, Hosts, REFRESH_MS, Reservation, Turn};
-use crate::schedule::CandidateId;
+use crate::schedule::{CandidateId, DISPLACE_AFTER_MS};
 
 /// Maximum number of tasks that the backlog has started and that have not ended, and of the paid
 /// ones among them.
@@ -52,9 +52,12 @@ impl Backlog {
                     .filter_map(|head| self.survey_if_due(*head, now)),
             );
             if let Some(&oldest) = window.first() {
-                actions.extend(self.reserve_ahead(oldest));
+                actions.extend(self.reserve_ahead(oldest, now));
             }
-            match self.next_turn(&window, now) {
+            let turn = self
+                .next_turn(&window, now)
+                .or_else(|| self.displacing_turn(&window, now));
+            match turn {
                 Some(((_, class), Turn::Probe { .. })) if !self.may_probe(class) => {
                     self.park(class, now)
                 }
@@ -69,13 +72,15 @@ impl Backlog {
 
     /// Returns when to poll again if nothing happens. `polled` is the time of the last poll.
     pub fn next_wake(&self, polled: TimeMs) -> Option<TimeMs> {
-        let surveys = self
-            .window()
-            .into_iter()
-            .filter_map(|(_, class)| self.classes.get(&class)?.survey_due);
+        let window = self.window();
+        let surveys = window
+            .iter()
+            .filter_map(|(_, class)| self.classes.get(class)?.survey_due);
+        let displacements = window.iter().flat_map(|head| self.displacements(*head));
         let deadline = self.deadlines.first().map(|(deadline, _)| *deadline);
         let parked = self.parked.first().map(|(until, _)| *until);
         let timers = surveys
+            .chain(displacements.map(|(due, ..)| due))
             .chain(deadline)
             .chain(parked)
             .chain(self.head_starts.values().copied());
@@ -119,12 +124,13 @@ impl Backlog {
     }
 
     /// Assumes the grant of a lone task's best host, if that has just reported to be idle.
-    fn reserve_ahead(&mut self, (sequence, class): Head) -> Option<Action> {
+    fn reserve_ahead(&mut self, (sequence, class): Head, now: TimeMs) -> Option<Action> {
         let hosts = self.classes.get(&class)?.hosts.as_ref()?;
         self.lone_task.take_if(|lone| *lone == sequence)?;
         let Hosts::Free {
             ranked,
             load: HostLoad::Idle,
+            ..
         } = hosts
         else {
             return None;
@@ -141,7 +147,7 @@ impl Backlog {
             return None;
         }
 
-        let reservation = self.add_reservation(class, on);
+        let reservation = self.add_reservation(class, on, now);
         self.on_granted(reservation);
         Some(Action::ReserveAhead {
             reservation,
@@ -177,6 +183,48 @@ impl Backlog {
                 }
             };
             Some(((sequence, class), turn?))
+        })
+    }
+
+    /// Lets a task use a reservation that was not granted, on a host that will make room for it.
+    fn displacing_turn(&mut self, window: &[Head], now: TimeMs) -> Option<(Head, Turn)> {
+        let (head, (_, on, reservation)) = window.iter().find_map(|head| {
+            let due = self.displacements(*head).find(|(due, ..)| *due <= now)?;
+            Some((*head, due))
+        })?;
+
+        let (_, class) = head;
+        if let Some(Hosts::Free { displaceable, .. }) = &mut self.classes.get_mut(&class)?.hosts {
+            let slot = displaceable.slots.iter().position(|host| *host == on)?;
+            displaceable.slots.remove(slot);
+        }
+        Some((head, Turn::Granted { on, reservation }))
+    }
+
+    /// Returns the hosts that would make room for a class, each with the time until which a free
+    /// host may still grant a slot, and with its reservation.
+    fn displacements(&self, head: Head) -> impl Iterator<Item = (TimeMs, CandidateId, u64)> {
+        let (_, class) = head;
+        let (hosts, wait_ms) = match self.hosts(class) {
+            Some(Hosts::Free {
+                ranked,
+                displaceable,
+                ..
+            }) if !displaceable.slots.is_empty() => {
+                let mut hosts = self.probations.admitted(head, ranked);
+                hosts.retain(|on| displaceable.slots.contains(on));
+                if displaceable.is_pool_full {
+                    (hosts, HEAD_START_MS)
+                } else {
+                    (hosts, DISPLACE_AFTER_MS)
+                }
+            }
+            _ => (Vec::new(), 0),
+        };
+
+        hosts.into_iter().filter_map(move |on| {
+            let reservation = self.reservations.get(&(class.demand, on))?;
+            Some((reservation.created.plus_ms(wait_ms), on, reservation.id))
         })
     }
 
@@ -271,7 +319,7 @@ impl Backlog {
                 continue;
             }
             actions.push(Action::Reserve {
-                reservation: self.add_reservation(class, on),
+                reservation: self.add_reservation(class, on, now),
                 on,
                 sequence,
             });
@@ -279,7 +327,7 @@ impl Backlog {
     }
 
     /// Records a new reservation, and returns its id.
-    fn add_reservation(&mut self, class: Class, on: CandidateId) -> u64 {
+    fn add_reservation(&mut self, class: Class, on: CandidateId, now: TimeMs) -> u64 {
         let id = self.next_reservation;
         self.next_reservation = id.wrapping_add(1);
         self.reservations.insert(
@@ -288,6 +336,7 @@ impl Backlog {
                 id,
                 class,
                 is_granted: false,
+                created: now,
             },
         );
         id
@@ -306,7 +355,7 @@ impl Backlog {
                 .classes
                 .get(&class)
                 .and_then(|state| state.hosts.as_ref());
-            let Some(Hosts::Free { ranked, load }) = hosts else {
+            let Some(Hosts::Free { ranked, load, .. }) = hosts else {
                 continue;
             };
             let head_start_ms = match load {

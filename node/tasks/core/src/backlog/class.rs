@@ -1,5 +1,7 @@
 //! Which tasks wait together, and on which hosts.
 
+use std::iter::repeat_n;
+
 use mesh30k_ledger::codec::encode;
 use mesh30k_ledger::types::{Hash, NetworkKind, TimeMs};
 
@@ -39,11 +41,21 @@ pub enum Hosts {
     Free {
         ranked: Vec<CandidateId>,
         load: HostLoad,
+        displaceable: Displaceable,
     },
     /// A host may have to be paid.
     Paid,
     /// No host takes the tasks now. If `is_final` is set, waiting will not help.
     None { is_final: bool },
+}
+
+/// The slots that hosts would free by displacing less important jobs.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Displaceable {
+    /// The host of each slot, best first.
+    pub slots: Vec<CandidateId>,
+    /// True if all hosts have answered, and none has a free slot.
+    pub is_pool_full: bool,
 }
 
 /// How busy a host was when it was surveyed.
@@ -170,9 +182,20 @@ impl Hosts {
             .filter(|_| is_named_call)
             .unwrap_or(best.candidate.id);
         let others = ready.into_iter().filter(|on| *on != best);
+        let ranked: Vec<_> = [best].into_iter().chain(others).collect();
+
+        let slots = ranked
+            .iter()
+            .flat_map(|on| repeat_n(*on, scheduler.displaceable(*on) as usize));
+        let displaceable = Displaceable {
+            slots: slots.collect(),
+            is_pool_full: !coverage.is_partial
+                && ranked.iter().all(|on| scheduler.free_slots(*on) == 0),
+        };
         Self::Free {
-            ranked: [best].into_iter().chain(others).collect(),
+            ranked,
             load: HostLoad::of(&scheduler, best),
+            displaceable,
         }
     }
 }

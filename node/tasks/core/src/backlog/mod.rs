@@ -8,6 +8,8 @@
 //!   can run on that host starts there.
 //! - A *lone* task, which arrives while no other waits or starts, does not wait for the grant of an
 //!   idle host. Its order follows the reservation at once, which saves a round trip.
+//! - A reservation displaces no job. If no host grants one, the oldest task is ordered on one host
+//!   that has offered to make room.
 //! - A [`Class`] is a demand and a program. Its tasks can use the same hosts, so they share one
 //!   survey. A class is first in, first out. A task with several parts holds back its class until
 //!   its last part is placed.
@@ -34,7 +36,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use mesh30k_ledger::types::TimeMs;
 
-pub use self::class::{Class, Demand, HostLoad, Hosts};
+pub use self::class::{Class, Demand, Displaceable, HostLoad, Hosts};
 pub use self::occupancy::{Occupancy, QueueFull, TaskKind, Weight};
 use self::probations::Probations;
 use self::window::ReadyClasses;
@@ -151,6 +153,7 @@ struct Reservation {
     /// The class whose program the host was asked about.
     class: Class,
     is_granted: bool,
+    created: TimeMs,
 }
 
 impl Backlog {

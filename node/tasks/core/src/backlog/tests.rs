@@ -10,7 +10,7 @@ use crate::caller::Payer;
 use crate::dispatch::Coverage;
 use crate::recent_failures::RecentFailures;
 use crate::record::tests::submission;
-use crate::schedule::Candidate;
+use crate::schedule::{Candidate, DISPLACE_AFTER_MS};
 use crate::spec::{AgentQuery, NativeProgram, Program};
 
 fn class(needs: u8, program: u8) -> Class {
@@ -45,6 +45,7 @@ fn busy(nodes: &[u64]) -> Hosts {
     Hosts::Free {
         ranked: nodes.iter().copied().map(host).collect(),
         load: HostLoad::Full,
+        displaceable: Displaceable::default(),
     }
 }
 
@@ -52,6 +53,7 @@ fn idle(nodes: &[u64]) -> Hosts {
     Hosts::Free {
         ranked: nodes.iter().copied().map(host).collect(),
         load: HostLoad::Idle,
+        displaceable: Displaceable::default(),
     }
 }
 
@@ -166,11 +168,61 @@ fn waiting_costs_nothing_per_task() {
     assert!(requester.surveys < 150 && requester.started.is_empty());
 }
 
+/// Returns hosts 1 to 3, of which the first two would each make room for one task.
+fn with_luxury_jobs(is_pool_full: bool) -> Hosts {
+    Hosts::Free {
+        ranked: vec![host(1), host(2), host(3)],
+        load: HostLoad::Full,
+        displaceable: Displaceable {
+            slots: vec![host(1), host(2)],
+            is_pool_full,
+        },
+    }
+}
+
+#[test]
+fn full_pool_gets_one_task_for_each_displaceable_slot() {
+    for (tasks, hosts) in [(1, vec![1]), (5, vec![1, 2])] {
+        let mut requester = Requester::new(equal(tasks), |_| with_luxury_jobs(true));
+        assert_eq!(
+            requester.backlog.next_wake(TimeMs(0)),
+            Some(TimeMs(HEAD_START_MS))
+        );
+        requester.advance(HEAD_START_MS);
+        requester.advance(HEAD_START_MS);
+
+        let used = requester.started.iter().map(|(_, turn)| match turn {
+            Turn::Granted { on, .. } => on.host.0,
+            other => panic!("unexpected {other:?}"),
+        });
+        assert_eq!(used.collect::<Vec<_>>(), hosts);
+    }
+}
+
+#[test]
+fn distant_free_host_prevents_a_displacement_unless_it_never_grants() {
+    let waiting = || {
+        let mut requester = Requester::new(equal(1), |_| with_luxury_jobs(false));
+        requester.advance(DISPLACE_AFTER_MS - 1);
+        assert!(requester.started.is_empty());
+        requester
+    };
+
+    let mut requester = waiting();
+    requester.grant(3);
+    assert!(matches!(requester.started[..], [(0, Turn::Granted { on, .. })] if on == host(3)));
+
+    let mut requester = waiting();
+    requester.advance(1);
+    assert!(matches!(requester.started[..], [(0, Turn::Granted { on, .. })] if on == host(1)));
+}
+
 #[test]
 fn best_host_with_room_is_asked_first() {
     let mut requester = Requester::new(equal(1), |_| Hosts::Free {
         ranked: vec![host(2), host(1)],
         load: HostLoad::HasRoom,
+        displaceable: Displaceable::default(),
     });
     assert_eq!(requester.reserved.values().collect::<Vec<_>>(), [&host(2)]);
     requester.advance(HEAD_START_MS);
@@ -266,7 +318,8 @@ fn own_agent_is_asked_first_while_it_has_room() {
             hosts,
             Hosts::Free {
                 ranked,
-                load: HostLoad::Idle
+                load: HostLoad::Idle,
+                displaceable: Displaceable::default(),
             }
         );
     }

@@ -2,7 +2,7 @@
 
 use mesh30k_ledger::types::TimeMs;
 
-use super::{Action, Assignment, Dispatcher, Role};
+use super::{Action, Assignment, Dispatcher, Role, Slot};
 use crate::recent_failures::RecentFailures;
 use crate::record::TaskRecord;
 use crate::run::Phase;
@@ -22,6 +22,20 @@ pub(super) const UNREPEATABLE_RETURN_MS: u64 = 60_000;
 const MOVE_AFTER_MS: u64 = 50;
 /// A part that waits although its host seems to have a free slot is moved after this time.
 const SETUP_WAIT_MS: u64 = 5_000;
+/// The longest time that a job takes to give way: its grace period, and a margin.
+const GIVING_WAY_MS: u64 = 70_000;
+
+impl Slot {
+    /// Returns for how long a part is not moved, however busy its host looked in the last survey.
+    pub(super) const fn stay_ms(self) -> u64 {
+        match self {
+            Self::Unreserved => MOVE_AFTER_MS,
+            Self::Granted => SETUP_WAIT_MS,
+            // Its victim is stopping already, and a move could displace a second one.
+            Self::Displacing => GIVING_WAY_MS,
+        }
+    }
+}
 
 impl Dispatcher<'_> {
     /// Returns a part and what to do for it now. The caller must do that before it calls this
@@ -45,6 +59,7 @@ impl Dispatcher<'_> {
                 .or_else(|| self.stop_younger_run())
                 .or_else(|| self.replace_silent_run(recent, now))
                 .or_else(|| self.withdraw(now))
+                .or_else(|| self.move_to_displace(now))
                 .or_else(|| self.hedge(record, recent, now))?
         };
         match &action {
@@ -76,6 +91,14 @@ impl Dispatcher<'_> {
         let is_call = matches!(self.submission.spec.program, Program::Agent(_));
         let can_move = !is_call || self.is_free(candidate);
         let was_granted = self.grant.take() == Some(on);
+        let slot = if self.would_displace(on) {
+            self.scheduler.on_displacing(on);
+            Slot::Displacing
+        } else if was_granted {
+            Slot::Granted
+        } else {
+            Slot::Unreserved
+        };
         let was_moved = self.moving.remove(&part).is_some();
         let attempt = Assignment {
             started: now,
@@ -86,7 +109,7 @@ impl Dispatcher<'_> {
             role,
             can_move,
             was_moved,
-            was_granted,
+            slot,
         };
         self.attempts.insert((part, on), attempt);
         self.scheduler.on_started(on);
@@ -199,14 +222,8 @@ impl Dispatcher<'_> {
         now: TimeMs,
     ) -> bool {
         let waited_ms = now.since_ms(attempt.started);
-        // A part with a grant has its slot, however busy the host looked in the last survey.
-        let stay_ms = if attempt.was_granted {
-            SETUP_WAIT_MS
-        } else {
-            MOVE_AFTER_MS
-        };
         if from == to
-            || waited_ms < stay_ms
+            || waited_ms < attempt.slot.stay_ms()
             || !matches!(attempt.phase, Phase::Sent | Phase::Queued)
         {
             return false;
@@ -256,7 +273,7 @@ impl Dispatcher<'_> {
                 && self.has_single_attempt(*part)
                 && record.waiting().contains(part)
         });
-        let is_idle = |on| self.scheduler.placed(on) == 0;
+        let is_idle = |on| self.scheduler.placed(on) == 0 && !self.would_displace(on);
         stragglers.find_map(|((part, _), _)| {
             Some((
                 *part,
@@ -265,7 +282,7 @@ impl Dispatcher<'_> {
         })
     }
 
-    fn movable(&self) -> impl Iterator<Item = (u32, CandidateId, &Assignment)> {
+    pub(super) fn movable(&self) -> impl Iterator<Item = (u32, CandidateId, &Assignment)> {
         let may_repeat = !self.submission.spec.options.at_most_once;
         let attempts = self
             .attempts
@@ -292,8 +309,16 @@ impl Dispatcher<'_> {
         recent: &RecentFailures,
         now: TimeMs,
     ) -> Option<Placement> {
-        let is_allowed =
-            |on| is_wanted(on) && self.admits(part, on) && self.avoidance.allows(part, on, now);
+        if let Some(on) = self.host_to_displace_on(part, &is_wanted, now) {
+            return self.placement_on(part, on, now);
+        }
+
+        let is_allowed = |on| {
+            is_wanted(on)
+                && self.admits(part, on)
+                && self.avoidance.allows(part, on, now)
+                && !self.would_displace(on)
+        };
         self.retries.choose(
             &self.scheduler,
             recent,
@@ -305,7 +330,7 @@ impl Dispatcher<'_> {
     }
 
     /// Returns whether probation lets a candidate take a part.
-    fn admits(&self, part: u32, on: CandidateId) -> bool {
+    pub(super) fn admits(&self, part: u32, on: CandidateId) -> bool {
         if self.probation.is_broken(on) {
             return false;
         }

@@ -8,9 +8,11 @@
 //! A host gets more parts than it has slots, so that it never waits for the network. A part that
 //! has not started is withdrawn when another host has a free slot (late binding). An idempotent
 //! straggler gets a second attempt, and so does any part whose host is silent. When that host
-//! answers again, the run that has run longer survives.
+//! answers again, the run that has run longer survives. A part goes where it displaces a job only if
+//! no host has a free slot.
 
 mod actions;
+mod displacement;
 mod freeze;
 mod group;
 mod outcomes;
@@ -128,7 +130,18 @@ struct Assignment {
     /// False for a paid call, which its host does not queue.
     can_move: bool,
     was_moved: bool,
-    was_granted: bool,
+    slot: Slot,
+}
+
+/// What an attempt could expect of its host when it was ordered.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Slot {
+    /// It gets a slot that seemed free, or else waits for one.
+    Unreserved,
+    /// The host has granted its reservation.
+    Granted,
+    /// A job will give way to it.
+    Displacing,
 }
 
 /// How an attempt relates to the other attempts of its part.

@@ -128,13 +128,18 @@ impl Dispatcher<'_> {
         now: TimeMs,
     ) -> Result<(), Failure> {
         self.moving.remove(&part);
+        self.awaits_owner |= failure.code == FailureCode::Displaced;
         if matches!(failure.code, FailureCode::Draining | FailureCode::Preempted) {
             self.awaits_owner = true;
             self.avoidance.on_refused(part, on, failure.code, now);
         }
         if penalty == Penalty::Transient {
             // A host that has stopped one part still takes the others.
-            if failure.code != FailureCode::Preempted || !self.kind.trusts_reports() {
+            let is_stop = matches!(
+                failure.code,
+                FailureCode::Preempted | FailureCode::Displaced
+            );
+            if !is_stop || !self.kind.trusts_reports() {
                 self.scheduler.on_refused(on, now);
             }
         } else {

@@ -546,3 +546,72 @@ fn reason_stays_while_a_busy_host_keeps_refusing() {
         );
     }
 }
+
+/// Returns a host whose slots are all taken, `displaceable` of them by jobs that would give way.
+fn full_host(node: u64, slots: u32, displaceable: u32) -> Candidate {
+    Candidate {
+        queued: slots,
+        displaceable,
+        ..host(node, slots)
+    }
+}
+
+/// Returns the host of each part that starts now.
+fn placements(pool: &mut Pool<'_>) -> Vec<u64> {
+    let host_of = |(_, action)| match action {
+        Action::Start(placement) => placement.candidate.id.host.0,
+        other => panic!("unexpected {other:?}"),
+    };
+    std::iter::from_fn(|| pool.action()).map(host_of).collect()
+}
+
+#[test]
+fn parts_displace_only_as_many_jobs_as_free_slots_are_missing() {
+    for (parts, displacing) in [(1, 0), (2, 0), (3, 1), (4, 2)] {
+        let task = task(parts);
+        let mut pool = Pool::new(&task, &[]);
+        let distant = Candidate {
+            latency_ms: 300,
+            ..host(2, 2)
+        };
+        let hosts = vec![full_host(0, 4, 0), full_host(1, 4, 4), distant];
+        pool.dispatcher.on_survey(hosts, Coverage::default());
+
+        let hosts = placements(&mut pool);
+        let count = |node| hosts.iter().filter(|host| **host == node).count();
+        assert_eq!(
+            [count(0), count(1), count(2)],
+            [0, displacing, parts - displacing]
+        );
+    }
+}
+
+#[test]
+fn queued_part_moves_once_to_a_host_that_makes_room() {
+    let task = task(1);
+    let mut pool = Pool::new(&task, &[]);
+    let [first, second] = [0, 1].map(|node| host(node, 1).id);
+    pool.dispatcher
+        .on_survey(vec![full_host(0, 1, 0)], Coverage::default());
+    assert_eq!(placements(&mut pool), [0]);
+    pool.dispatcher.on_phase(0, first, Phase::Queued, TimeMs(0));
+
+    let with_part = |node| Candidate {
+        queued: 2,
+        ..host(node, 1)
+    };
+    pool.now_ms = 5_000;
+    pool.dispatcher
+        .on_survey(vec![with_part(0), full_host(1, 1, 1)], Coverage::default());
+    assert_eq!(pool.action(), Some((0, Action::Withdraw(first))));
+    pool.dispatcher.on_attempt_ended(0, first, TimeMs(5_000));
+    assert_eq!(placements(&mut pool), [1]);
+    pool.dispatcher
+        .on_phase(0, second, Phase::Queued, TimeMs(5_000));
+
+    // The job that gives way may take a minute to save its checkpoint.
+    pool.now_ms = 65_000;
+    let hosts = vec![with_part(1), full_host(2, 1, 1), host(3, 1)];
+    pool.dispatcher.on_survey(hosts, Coverage::default());
+    assert_eq!(pool.action(), None);
+}

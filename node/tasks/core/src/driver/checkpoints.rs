@@ -88,7 +88,7 @@ impl<E: Effects> Driver<'_, E> {
     pub(super) fn on_checkpoint_copied(
         &mut self,
         id: AttemptId,
-        is_stopped: Result<bool, Failure>,
+        copied: Result<Option<Failure>, Failure>,
     ) {
         let now = self.effects.now();
         let Some(attempt) = self.attempts.get_mut(&id) else {
@@ -96,11 +96,11 @@ impl<E: Effects> Driver<'_, E> {
         };
         let is_silent = matches!(attempt.phase(), Phase::Unanswered | Phase::Silent);
         let copying = &mut attempt.copying;
-        copying.failures = match &is_stopped {
+        copying.failures = match &copied {
             Ok(_) => 0,
             Err(_) => copying.failures.saturating_add(1),
         };
-        if let Err(obstacle) = &is_stopped
+        if let Err(obstacle) = &copied
             && copying.failures > QUIET_FAILURES_MAX
             && !is_silent
         {
@@ -111,7 +111,7 @@ impl<E: Effects> Driver<'_, E> {
             }
         }
 
-        match (copying.step, is_stopped) {
+        match (copying.step, copied) {
             (Step::InProgress { version }, Ok(_)) => {
                 let policy = attempt.spec.work.checkpoint_policy();
                 let gap_ms = policy.map_or(0, |policy| policy.interval_ms / 2);
@@ -123,10 +123,7 @@ impl<E: Effects> Driver<'_, E> {
                 copying.step = Step::PausedUntil(now.plus_ms(delay_ms));
             }
             // The part continues elsewhere, from this checkpoint.
-            (_, Ok(true)) if attempt.wish != Wish::Stop => {
-                let stopped = Failure::unavailable("the host has stopped the run");
-                self.on_stopped_by_host(id, stopped);
-            }
+            (_, Ok(Some(stop))) if attempt.wish != Wish::Stop => self.on_stopped_by_host(id, stop),
             (_, Err(obstacle)) if copying.failures < FAILURES_MAX => self.on_obstacle(id, obstacle),
             (_, Ok(_) | Err(_)) => {
                 copying.step = Step::Done;

@@ -30,8 +30,8 @@ pub enum Completion<I, O> {
     /// The [view](Effects::view) of the attempt's run may have changed.
     Changed(AttemptId),
     Prepared(AttemptId, Result<I, AttemptError>),
-    /// The value is `true` if the host has stopped the run before its program had finished.
-    CheckpointCopied(AttemptId, Result<bool, Failure>),
+    /// The value says why the host has stopped the run, if its program had not finished.
+    CheckpointCopied(AttemptId, Result<Option<Failure>, Failure>),
     Verified(AttemptId, Result<Stored<O>, AttemptError>),
     Fetched(AttemptId, Result<Stored<O>, FetchError>),
     JournalSynced(Result<(), Failure>),

@@ -14,7 +14,7 @@ use mesh30k_types::native::Capacity;
 
 use super::*;
 use crate::observed::{ObservedWaits, TimedJob};
-use crate::queue::{Claim, Queue, QueueLoad};
+use crate::queue::{Claim, GivingWay, Queue, QueueLoad};
 use crate::schedule::tests::host;
 use crate::schedule::{Candidate, Scheduler};
 use crate::spec::Prefer;
@@ -102,7 +102,6 @@ impl Network {
                 vulnerable: false,
                 emergency: false,
                 renewable_ppm: 0,
-                waited_ms: 0,
             };
             let claim = Claim {
                 person: host.into(),
@@ -110,6 +109,7 @@ impl Network {
                 needs: ONE_CORE,
                 gpu_share_bytes: None,
                 is_foreign: true,
+                giving_way: GivingWay::Never,
             };
             let started_ms = now_ms - full_ms;
             queue.enter(claim, started_ms);

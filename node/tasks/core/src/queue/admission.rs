@@ -39,7 +39,7 @@ impl Queue {
     pub fn admit(&mut self, now_ms: u64) -> Option<Ticket> {
         let mut free = Room {
             gpus: self.gpus(),
-            ..self.room_beside(|_| true)
+            ..self.room_beside(|_, _| true)
         };
         let has_cores = free.machine.cpus > 0;
         if !has_cores
@@ -62,10 +62,12 @@ impl Queue {
         // One blocked job per person is enough. A backlog that waits for a GPU must not hold every
         // core.
         let mut blocked = BTreeMap::<Person, Blocked>::new();
+        let priority_min = self.displacing_priority_milli();
         for (ticket, entry) in self.in_order(now_ms) {
             let person = entry.claim.person;
             let is_model = entry.kind == Kind::Model;
-            if !has_cores && !is_model {
+            let must_leave_room = entry.class() < priority_min || entry.displacer.is_some();
+            if !is_model && (!has_cores || must_leave_room) {
                 continue;
             }
             if entry.stage == Stage::Running {
@@ -111,7 +113,7 @@ impl Queue {
 
     /// Returns the jobs that want to run and would fit on the idle host, and the fresh grants, best
     /// first.
-    fn in_order(&self, now_ms: u64) -> Vec<(Ticket, Entry)> {
+    pub(super) fn in_order(&self, now_ms: u64) -> Vec<(Ticket, Entry)> {
         let idle = self.idle_room();
         let mut jobs = Vec::new();
         let mut class_ranks = BTreeMap::new();
@@ -119,7 +121,7 @@ impl Queue {
             if (entry.wants_to_run() || entry.expects_successor(now_ms)) && idle.fits(entry) {
                 class_ranks
                     .entry(entry.class())
-                    .or_insert_with(|| entry.aged_priority(now_ms));
+                    .or_insert_with(|| entry.aged_priority());
                 jobs.push((*ticket, *entry));
             }
         }
@@ -138,7 +140,10 @@ impl Queue {
             };
             let bonus = WIDTH_BONUS_ROUNDS * bonus_width;
             let score_ppb = ((self.shares.rank(entry.claim.person) - bonus) * PPB) as i64;
+            // A model that has given way must queue behind the waiter, whatever its purpose.
+            let is_last = entry.claim.priority.purpose.is_below_default() && place == usize::MAX;
             (
+                is_last,
                 entry.precedence,
                 place,
                 class_rank,
@@ -169,7 +174,7 @@ impl Queue {
         // A job without cores may keep its memory for any time, so waiting for that memory would
         // stall the queue.
         let is_blocker = |other: &Entry| other.start < blocked_at || other.stage != Stage::Running;
-        let later = self.room_beside(|other| other.kind != Kind::Model && is_blocker(other));
+        let later = self.room_beside(|_, other| other.kind != Kind::Model && is_blocker(other));
         later.fits(&entry).then_some(Blocked {
             ticket,
             entry,
@@ -224,6 +229,9 @@ impl Queue {
                 other.served_ms = other.served_ms.saturating_add(cost_ms);
             }
         }
+        if entry.kind == Kind::Job && entry.stage == Stage::Waiting {
+            self.age_classes_below(entry);
+        }
         self.set_stage(
             ticket,
             if entry.kind == Kind::Model {
@@ -238,6 +246,15 @@ impl Queue {
             started.started_ms = now_ms;
         }
         self.starts = self.starts.saturating_add(1);
+    }
+
+    fn age_classes_below(&mut self, started: &Entry) {
+        let started_width = width(started.claim.needs, self.machine);
+        for other in self.entries.values_mut() {
+            if other.wants_to_run() && other.class() < started.class() {
+                other.overtaken_width += started_width;
+            }
+        }
     }
 
     fn overdue_since_ms(&self, entry: &Entry, now_ms: u64) -> Option<u64> {

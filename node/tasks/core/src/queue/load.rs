@@ -29,7 +29,7 @@ impl Queue {
 
         // Run times are unknown. A host that has had no free core for an hour is expected to have
         // none for as long again, even if nobody waits.
-        let free = self.room_beside(|_| true);
+        let free = self.room_beside(|_, _| true);
         let is_full = free.machine.cpus == 0 || is_foreign && free.offered.cpus == 0;
         let full_since_ms = last_start_ms.filter(|_| is_full).unwrap_or(now_ms);
         let wait_ms = now_ms.saturating_sub(first_arrival_ms.min(full_since_ms));

@@ -6,10 +6,14 @@
 //! is its dominant share of the machine.
 //!
 //! # Order
+//! Jobs below the default purpose come after all others, and may starve. Within each of these two
+//! groups:
+//!
 //! 1. Jobs that have had their turn come first: suspended jobs, and jobs that take over a granted
 //!    reservation. The *line* of those that wait only for models is next.
 //! 2. Jobs with the same priority form a class. A class ranks by the priority of its oldest job,
-//!    which grows while that job waits (ageing). Payment does not affect priority.
+//!    which grows with the width of the jobs of higher classes that start meanwhile (ageing). So a
+//!    priority lasts equally well for short and long jobs. Payment does not affect priority.
 //! 3. Within a class, *overdue* jobs come first. No job of their person and size has started for
 //!    several rounds.
 //! 4. Then the [`Person`] with the least recent usage comes first (dominant resource fairness).
@@ -23,6 +27,9 @@
 //! the queue does that only if the job is ahead by rules 1 to 3, or its person is well behind the
 //! overtaker. It also first waits for the jobs that originally blocked it, which may run for weeks.
 //! So the first overdue job waits for at most two generations of jobs.
+//!
+//! # Displacement
+//! Some running jobs give way to more important ones; see [`Queue::displace`].
 //!
 //! # Models
 //! A model waits like a job, but needs no cores. Once loaded, it stays until its supervisor unloads
@@ -42,6 +49,7 @@
 
 mod admission;
 mod card;
+mod displacement;
 mod fair_share;
 mod gpu_state;
 mod gpus;
@@ -60,6 +68,7 @@ use mesh30k_ledger::features::priority::{SchedulingPriority, priority_milli};
 use mesh30k_types::native::Capacity;
 
 use self::card::Card;
+pub use self::displacement::{Displacer, GivingWay};
 use self::fair_share::FairShare;
 pub use self::gpu_state::{GpuNeed, GpuState};
 pub use self::holdings::{HOLDINGS_MAX, Holding};
@@ -67,6 +76,11 @@ pub use self::load::QueueLoad;
 pub use self::reservation::Turn;
 use self::room::Room;
 use crate::person::Person;
+
+/// A waiting job's priority rises by this many thousandths each time that jobs of higher classes
+/// have filled the machine. The default purpose then has its turn after six such rounds of disaster
+/// response.
+const AGEING_MILLI: f64 = 500.0;
 
 /// Identifies a job in a [`Queue`]. Tickets increase in the order of arrival.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -83,6 +97,7 @@ pub struct Claim {
     pub gpu_share_bytes: Option<u64>,
     /// True if another node has sent the job, so that the owner's limits apply.
     pub is_foreign: bool,
+    pub giving_way: GivingWay,
 }
 
 /// The jobs in a [`Queue`], without the parked ones and the models. A reservation is not a job: it
@@ -149,10 +164,14 @@ struct Entry {
     start: u64,
     /// The value of [`Queue::starts`] when the job first had its turn and did not fit.
     blocked_at: Option<u64>,
+    /// The total width of the jobs of higher classes that have started while it waited.
+    overtaken_width: f64,
+    /// The job to which it must give way.
+    displacer: Option<Displacer>,
 }
 
 /// The running and waiting jobs of a host. After each change, call [`Self::admit`] and then
-/// [`Self::evict`] until they return `None`.
+/// [`Self::evict`] until they return `None`, and then [`Self::displace`].
 #[derive(Debug)]
 pub struct Queue {
     machine: Capacity,
@@ -216,6 +235,8 @@ impl Entry {
             holding_since_ms: None,
             start: 0,
             blocked_at: None,
+            overtaken_width: 0.0,
+            displacer: None,
         }
     }
 
@@ -255,16 +276,9 @@ impl Entry {
         priority_milli(&self.claim.priority)
     }
 
-    fn aged_priority(&self, now_ms: u64) -> u64 {
-        let waited_ms = self
-            .claim
-            .priority
-            .waited_ms
-            .saturating_add(now_ms.saturating_sub(self.arrived_ms));
-        priority_milli(&SchedulingPriority {
-            waited_ms,
-            ..self.claim.priority
-        })
+    fn aged_priority(&self) -> u64 {
+        let bonus_milli = (self.overtaken_width * AGEING_MILLI) as u64;
+        self.class().saturating_add(bonus_milli)
     }
 }
 
@@ -298,7 +312,7 @@ impl Queue {
     }
 
     /// Changes the number of cores for foreign jobs. Running jobs keep theirs until
-    /// [`Self::park_if_surplus`].
+    /// [`Self::park_if_wanted`].
     pub const fn offer(&mut self, cpus: u32) {
         self.offered.cpus = cpus;
     }
@@ -438,9 +452,9 @@ impl Queue {
         self.set_stage(ticket, Stage::Parked, now_ms);
     }
 
-    /// Parks a running foreign job if such jobs hold more cores than are offered. Returns whether
-    /// it did.
-    pub fn park_if_surplus(&mut self, ticket: Ticket, now_ms: u64) -> bool {
+    /// Parks a running job that gives way by [`GivingWay::Suspend`], or a foreign one if such jobs
+    /// hold more cores than are offered. Returns whether it did.
+    pub fn park_if_wanted(&mut self, ticket: Ticket, now_ms: u64) -> bool {
         let is_limited = |entry: &Entry| entry.claim.is_foreign && entry.stage == Stage::Running;
         let limited = self.entries.values().filter(|entry| is_limited(entry));
         let held_cpus = limited
@@ -448,10 +462,15 @@ impl Queue {
             .fold(0, u32::saturating_add);
         let is_surplus =
             held_cpus > self.offered.cpus && self.entries.get(&ticket).is_some_and(is_limited);
-        if is_surplus {
+        let is_displaced = self.entries.get(&ticket).is_some_and(|entry| {
+            entry.displacer.is_some() && entry.claim.giving_way == GivingWay::Suspend
+        });
+
+        let is_wanted = is_surplus || is_displaced;
+        if is_wanted {
             self.park(ticket, now_ms);
         }
-        is_surplus
+        is_wanted
     }
 
     /// Lets a parked job wait for cores. It is never evicted.
@@ -461,7 +480,7 @@ impl Queue {
 
     /// Removes a job if too many wait: the one with the lowest priority, of the person that has the
     /// most.
-    pub fn evict(&mut self, now_ms: u64) -> Option<Ticket> {
+    pub fn evict(&mut self) -> Option<Ticket> {
         let is_evictable = |it: &Entry| {
             it.stage == Stage::Waiting
                 && it.precedence == Precedence::Ordinary
@@ -479,7 +498,7 @@ impl Queue {
         let (&ticket, _) = waiting().max_by_key(|(ticket, entry)| {
             (
                 counts.get(&entry.claim.person),
-                Reverse(entry.aged_priority(now_ms)),
+                Reverse(entry.aged_priority()),
                 **ticket,
             )
         })?;
@@ -513,8 +532,11 @@ impl Queue {
     }
 
     /// Returns what would be free if only the selected entries held resources.
-    fn room_beside(&self, is_selected: impl Fn(&Entry) -> bool) -> Room {
-        let is_holder = |ticket: Ticket| self.entries.get(&ticket).is_some_and(&is_selected);
+    fn room_beside(&self, is_selected: impl Fn(Ticket, &Entry) -> bool) -> Room {
+        let is_holder = |ticket: Ticket| {
+            let entry = self.entries.get(&ticket);
+            entry.is_some_and(|entry| is_selected(ticket, entry))
+        };
         let gpus = self
             .cards
             .iter()
@@ -525,8 +547,10 @@ impl Queue {
             offered: self.offered,
             gpus,
         };
-        for entry in self.entries.values().filter(|entry| is_selected(entry)) {
-            room.subtract(entry.held(), entry.claim.is_foreign);
+        for (ticket, entry) in &self.entries {
+            if is_selected(*ticket, entry) {
+                room.subtract(entry.held(), entry.claim.is_foreign);
+            }
         }
         room
     }
@@ -545,6 +569,10 @@ impl Queue {
         };
         entry.blocked_at = None;
         entry.is_newcomer = false;
+        if entry.claim.giving_way == GivingWay::Suspend {
+            // It has given up its cores, which is all that it owed.
+            entry.displacer = None;
+        }
         self.shares
             .exchange(entry.claim.person, released, entry.held());
         if matches!(stage, Stage::Waiting | Stage::Deferred) {

@@ -20,7 +20,7 @@ impl Queue {
         let Some(model) = self.entries.get(&ticket) else {
             return false;
         };
-        let free = self.room_beside(|_| true);
+        let free = self.room_beside(|_, _| true);
         let spare = self.room_without_models();
         let lacks_memory = |waiter: &Entry| {
             let shares_offer = waiter.claim.is_foreign && model.claim.is_foreign;
@@ -47,6 +47,6 @@ impl Queue {
 
     /// Returns what would be free if all models left.
     pub(super) fn room_without_models(&self) -> Room {
-        self.room_beside(|entry| entry.kind != Kind::Model)
+        self.room_beside(|_, entry| entry.kind != Kind::Model)
     }
 }

@@ -21,6 +21,18 @@ impl Room {
             && self.gpus.iter().filter(|gpu| gpu.fits(need)).count() >= need.cards() as usize
     }
 
+    /// Returns how many jobs like `entry` fit together.
+    pub(super) fn slots_for(mut self, entry: &Entry) -> u32 {
+        // Each job has a core, which bounds the loop.
+        let slots_max = self.machine.cpus;
+        let mut slots = 0;
+        while slots < slots_max && self.fits(entry) {
+            self = self.without(entry, &self);
+            slots = slots.saturating_add(1);
+        }
+        slots
+    }
+
     pub(super) fn shortfall(&self, entry: &Entry) -> Capacity {
         let on_machine = entry.missing().saturating_sub(self.machine);
         let is_short_of_offer = entry.claim.is_foreign && on_machine == Capacity::default();

@@ -45,6 +45,8 @@ const PART_MS_MIN: u64 = 3;
 /// A survey that has a candidate waits between these times for further ones.
 const SURVEY_WAIT_MS_MIN: u64 = 200;
 const SURVEY_WAIT_MS_MAX: u64 = 4_000;
+/// A task waits this long before it displaces a job, if a host may have room but has not said so.
+pub(crate) const DISPLACE_AFTER_MS: u64 = 3_000;
 
 /// Identifies a candidate: a host's sandbox, or one attached agent.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -72,6 +74,8 @@ pub struct Candidate {
     pub slots: u32,
     /// Number of parts that are running or waiting on the candidate, for all requesters.
     pub queued: u32,
+    /// Number of further parts that could start if less important jobs gave way to them.
+    pub displaceable: u32,
     /// Bytes of the module and the shared mounts that the candidate must fetch.
     pub fetch_bytes: u64,
     /// Size of the module if the candidate must compile it, or 0.
@@ -131,6 +135,7 @@ impl Candidate {
             is_established: false,
             slots: 0,
             queued: 0,
+            displaceable: 0,
             fetch_bytes: 0,
             compile_bytes: 0,
             latency_ms: 0,
@@ -327,6 +332,23 @@ impl Scheduler {
                 .saturating_sub(it.queued)
                 .saturating_sub(self.placed(id))
         })
+    }
+
+    /// Returns how many more parts could start on a full candidate by displacing jobs.
+    pub(crate) fn displaceable(&self, id: CandidateId) -> u32 {
+        match self.find(id) {
+            Some(candidate) if candidate.displaceable > 0 && self.free_slots(id) == 0 => {
+                candidate.displaceable
+            }
+            _ => 0,
+        }
+    }
+
+    /// Records that a part will displace a job.
+    pub(crate) fn on_displacing(&mut self, id: CandidateId) {
+        if let Some(candidate) = self.candidates.iter_mut().find(|it| it.id == id) {
+            candidate.displaceable = candidate.displaceable.saturating_sub(1);
+        }
     }
 
     /// Returns how many parts wait for a slot on a host. One that no longer makes offers has no

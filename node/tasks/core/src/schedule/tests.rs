@@ -20,6 +20,7 @@ pub(crate) fn host(node: u64) -> Candidate {
         queued: 0,
         fetch_bytes: 0,
         compile_bytes: 0,
+        displaceable: 0,
         latency_ms: 1,
         wait_ms: 0,
     }

@@ -11,8 +11,9 @@ use std::time::Duration;
 
 use mesh30k_files::confined::{ConfinedDir, Rules};
 use mesh30k_ledger::features::priority::SchedulingPriority;
-use mesh30k_ledger::types::{Hash, NodeId, Purpose};
+use mesh30k_ledger::types::{Hash, NodeId};
 use mesh30k_sandbox::{DiskGuard, FuelMeter, Run, Sandbox, SandboxSettings, StartGate};
+use mesh30k_tasks_core::queue::GivingWay;
 use mesh30k_types::blob::{BlobRef, Tree, TreeEntry};
 use mesh30k_types::job::{ENGINE_VERSION, Job, Limits, Mount};
 use mesh30k_types::native::Capacity;
@@ -113,14 +114,6 @@ fn new_run(dir: &Path, args: &[String], env: BTreeMap<String, String>) -> Result
         mounts: Vec::new(),
         limits: Limits::default(),
     };
-    let priority = SchedulingPriority {
-        purpose: Purpose::GeneralResearch,
-        access: false,
-        vulnerable: false,
-        emergency: false,
-        renewable_ppm: 0,
-        waited_ms: 0,
-    };
     let output = dir.join("archive");
     let timeout = Duration::from_secs(3_600);
     let meter = FuelMeter::unlimited();
@@ -138,7 +131,8 @@ fn new_run(dir: &Path, args: &[String], env: BTreeMap<String, String>) -> Result
         disk: DiskGuard::default(),
         person,
         reserved: None,
-        priority,
+        priority: SchedulingPriority::default(),
+        giving_way: GivingWay::Never,
         is_foreign: false,
         timeout,
         meter,

@@ -8,11 +8,12 @@ use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
 
 use mesh30k_ledger::features::priority::SchedulingPriority;
-use mesh30k_ledger::types::{NodeId, Purpose};
+use mesh30k_ledger::types::NodeId;
 use mesh30k_sandbox::programs::TOOLBOX;
 use mesh30k_sandbox::{
     DiskGuard, Execution, FuelMeter, Run, Sandbox, SandboxError, SandboxSettings, StartGate,
 };
+use mesh30k_tasks_core::queue::GivingWay;
 use mesh30k_types::blob::{BlobRef, Tree, TreeEntry};
 use mesh30k_types::job::{ENGINE_VERSION, Job, Limits, Mount};
 use mesh30k_types::native::Capacity;
@@ -113,14 +114,8 @@ impl Host {
                 "output-{}",
                 self.runs.fetch_add(1, Ordering::Relaxed)
             )),
-            priority: SchedulingPriority {
-                purpose: Purpose::GeneralResearch,
-                access: false,
-                vulnerable: false,
-                emergency: false,
-                renewable_ppm: 0,
-                waited_ms: 0,
-            },
+            priority: SchedulingPriority::default(),
+            giving_way: GivingWay::Never,
             person: NodeId(0).into(),
             disk: DiskGuard::default(),
             reserved: None,

@@ -5,6 +5,7 @@ use std::cell::RefCell;
 use mesh30k_ledger::types::Purpose;
 use mesh30k_platform::launch::{BootTimeUs, Progress};
 use mesh30k_sandbox::{FUEL_SLICE, FuelMeter, Load, Run, SandboxError};
+use mesh30k_tasks_core::queue::GivingWay;
 use mesh30k_types::output::Exit;
 
 use crate::host::{Host, import, until};
@@ -141,6 +142,35 @@ async fn queue_is_bounded_ordered_and_freed_by_cancellation() {
             }
     })
     .await;
+}
+
+#[tokio::test]
+async fn luxury_job_is_stopped_or_suspended_for_an_ordinary_one() {
+    let host = Host::new();
+    for giving_way in [GivingWay::Restart, GivingWay::Suspend] {
+        let meter = FuelMeter::unlimited();
+        let mut luxury = Run {
+            giving_way,
+            meter: meter.clone(),
+            ..host.toolbox("loop")
+        };
+        luxury.priority.purpose = Purpose::Luxury;
+        let ordinary = async {
+            until(|| meter.used() > 0).await;
+            assert_eq!(host.run(host.toolbox("echo next")).await.stdout, "next\n");
+
+            // Only a suspended job gets past this.
+            let used = meter.used();
+            until(|| meter.used() > used).await;
+        };
+
+        let error = tokio::select! {
+            result = host.sandbox.run(luxury) => result.err(),
+            () = ordinary => None,
+        };
+        let is_stopped = matches!(error, Some(SandboxError::Displaced(_)));
+        assert_eq!(is_stopped, giving_way == GivingWay::Restart, "{error:?}");
+    }
 }
 
 /// Polls a future once, and expects it not to finish.

@@ -207,12 +207,12 @@ impl Effects for NodeEffects<'_> {
     fn copy_checkpoint(&mut self, spec: &AttemptSpec, inputs: &RunInputs, is_needed: bool) {
         let fetched = Arc::clone(&inputs.fetched_checkpoint);
         self.start_for(spec, async move |shared, spec| {
-            let is_stopped = if is_needed {
+            let stop = if is_needed {
                 shared.copy_checkpoint(&spec, &fetched).await
             } else {
-                shared.ask_for_checkpoint(&spec).await.map(|_| false)
+                shared.ask_for_checkpoint(&spec).await.map(|_| None)
             };
-            Completion::CheckpointCopied(spec.attempt_id(), is_stopped)
+            Completion::CheckpointCopied(spec.attempt_id(), stop)
         });
     }
 

@@ -29,6 +29,7 @@ fn agent(number: u64, z_us: u64, price_uftns: u64, kind: NetworkKind) -> Candida
         queued: 0,
         fetch_bytes: 0,
         compile_bytes: 0,
+        displaceable: 0,
         latency_ms: 0,
         wait_ms: 0,
     };

@@ -82,6 +82,8 @@ enum Stage {
         output: Output,
         store_at_ms: Option<u64>,
     },
+    /// The program was stopped for more important work.
+    Displaced,
 }
 
 pub(super) struct Host<'a> {
@@ -154,7 +156,7 @@ impl<'a> Host<'a> {
     pub(super) fn load(&self) -> u32 {
         self.processes
             .values()
-            .filter(|it| !matches!(it.stage, Stage::Exited { .. }))
+            .filter(|it| !matches!(it.stage, Stage::Exited { .. } | Stage::Displaced))
             .count() as u32
     }
 
@@ -176,7 +178,7 @@ impl<'a> Host<'a> {
         for run in runs {
             self.advance(run, weather, oracle);
         }
-        if !weather.has(Fault::Freeze) {
+        if !weather.has(Fault::Freeze) && !weather.has(Fault::Displacement(self.node)) {
             self.start_programs(oracle);
         }
         let now = self.now();
@@ -331,12 +333,23 @@ impl<'a> Host<'a> {
                 self.report(run, RunEvent::Failed(Failure::frozen("drill")))
             }
             Stage::Queued | Stage::Held => {}
+            Stage::Running { .. }
+                if weather.has(Fault::Displacement(self.node))
+                    && self.setup.gives_way_by_restart() =>
+            {
+                oracle.reach("a run gave way");
+                self.process(run).stage = Stage::Displaced;
+                self.report(run, RunEvent::Failed(Failure::displaced("gave way")));
+            }
+            Stage::Displaced => {}
             Stage::Running {
                 execution,
                 is_terminated,
             } => {
                 let facts = &mut oracle.executions[execution];
-                if weather.has(Fault::Freeze) {
+                let is_suspended = weather.has(Fault::Displacement(self.node))
+                    && self.setup.kind == Kind::PaidWasi;
+                if weather.has(Fault::Freeze) || is_suspended {
                     facts.frozen_ms += STEP_MS;
                 } else if limit.is_none_or(|limit| price(facts.ran_ms) <= limit) {
                     facts.ran_ms += STEP_MS;

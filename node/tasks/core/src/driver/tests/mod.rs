@@ -3,7 +3,8 @@
 //! The requester is the real driver, dispatcher, payments, record and links, and each host is the
 //! real table of runs with its credit limits. Programs, disks, the network and the ledger are models. A seed chooses the task and its
 //! faults: crashes with a loss of unsynced writes, suspensions, partitions, lost and late messages,
-//! full disks, outages of the ledger, a restored backup, freezes, a timeout and a cancellation.
+//! full disks, outages of the ledger, a restored backup, freezes, displacements, a timeout and a
+//! cancellation.
 //!
 //! The [`Oracle`] watches what really happens on the hosts, and checks the invariants at each step.
 
@@ -81,6 +82,8 @@ enum Fault {
     /// A third of all messages are lost, and another third are late.
     BadNetwork,
     Freeze,
+    /// More important jobs take all slots of the node.
+    Displacement(NodeId),
     /// The ledger makes no block.
     LedgerOutage,
     /// The requester's store is backed up.
@@ -173,6 +176,11 @@ impl Setup {
             }),
         };
         submission
+    }
+
+    /// Returns whether a host may stop a part for more important work.
+    const fn gives_way_by_restart(&self) -> bool {
+        matches!(self.kind, Kind::Native | Kind::FreeWasi)
     }
 
     const fn is_wasi(&self) -> bool {
@@ -344,6 +352,12 @@ fn random_case(seed: u64) -> (Setup, Schedule) {
     };
     if kind == Kind::PaidWasi {
         add_payment_faults(&mut setup, &mut schedule, span_ms, &mut rng);
+    }
+    for _ in 0..rng.below(4) {
+        let start_ms = rng.below(span_ms);
+        let end_ms = start_ms + STEP_MS + rng.below(90_000);
+        let fault = Fault::Displacement(NodeId(rng.below(nodes)));
+        schedule.0.push((fault, start_ms, end_ms));
     }
     (setup, schedule)
 }

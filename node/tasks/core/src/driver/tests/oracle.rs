@@ -25,7 +25,7 @@ pub(super) struct Execution {
     pub(super) id: RunId,
     pub(super) started_ms: u64,
     pub(super) ran_ms: u64,
-    /// The time for which a freeze has paused it. This counts towards its age.
+    /// The time for which a freeze or more important work has paused it. This counts towards its age.
     pub(super) frozen_ms: u64,
 }
 
@@ -60,7 +60,8 @@ pub(super) struct Oracle {
 
 impl Oracle {
     /// The situations that the seeds must reach, or else they prove little.
-    pub(super) const CASES: [&str; 12] = [
+    pub(super) const CASES: [&str; 13] = [
+        "a run gave way",
         "a gang has started",
         "a second run was started",
         "a younger run was stopped",

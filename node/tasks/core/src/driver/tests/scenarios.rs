@@ -548,3 +548,18 @@ fn timeout_of_a_group_returns_the_files_of_its_running_parts() {
         (TaskState::Failed, vec![Exit::Code(0), Exit::Stopped])
     );
 }
+
+#[test]
+fn part_that_gives_way_twenty_times_finishes_without_backing_off() {
+    let displacements: Vec<_> = (1..=20)
+        .map(|round| {
+            let start_ms = round * 10 * SECOND_MS;
+            (Fault::Displacement(A), start_ms, start_ms + 5 * SECOND_MS)
+        })
+        .collect();
+    let ending = one_part(Kind::Native, MINUTE_MS, &[0, 1], &displacements);
+
+    assert_eq!(result(&ending), (A, Exit::Code(0)));
+    assert_eq!(starts(&ending).last(), Some(&(A, 205)));
+    assert_eq!(timeline(&ending, Stage::Retried), ["node 1: gave way"; 20]);
+}

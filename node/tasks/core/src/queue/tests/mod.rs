@@ -1,5 +1,6 @@
 //! Tests of the queue in virtual time.
 
+mod displacement;
 mod everyday;
 mod models;
 mod simulation;
@@ -24,7 +25,6 @@ const PRIORITY: SchedulingPriority = SchedulingPriority {
     vulnerable: false,
     emergency: false,
     renewable_ppm: 0,
-    waited_ms: 0,
 };
 
 fn claim(person: u32, cpus: u32) -> Claim {
@@ -39,6 +39,7 @@ fn claim(person: u32, cpus: u32) -> Claim {
         needs,
         gpu_share_bytes: None,
         is_foreign: true,
+        giving_way: GivingWay::Never,
     }
 }
 
@@ -112,19 +113,31 @@ fn highest_priority_runs_first_then_fifo() {
 }
 
 #[test]
-fn lowest_priority_runs_within_an_hour() {
-    let backlogs = [Purpose::ProofOfWork, Purpose::ClimateAdaptation]
-        .map(|purpose| (whole_machine(purpose), 1_000));
-    assert!(!simulate(&backlogs, 3_600_000)[0].is_empty());
+fn priority_lasts_for_long_jobs_and_only_the_lowest_purposes_starve() {
+    for length_ms in [1_000, 3_600_000] {
+        let purposes = [
+            Purpose::Luxury,
+            Purpose::GeneralResearch,
+            Purpose::DisasterResponse,
+        ];
+        let backlogs = purposes.map(|purpose| (whole_machine(purpose), length_ms));
+        let starts = simulate(&backlogs, 100 * length_ms);
+
+        let counts: Vec<_> = starts.iter().map(Vec::len).collect();
+        assert!(
+            counts[0] == 0 && (10..=20).contains(&counts[1]),
+            "{length_ms} ms: {counts:?}"
+        );
+    }
 }
 
 #[test]
 fn full_queue_evicts_the_lowest_priority_of_the_largest_person() {
     let mut queue = queue(2);
     let [oldest, later, newest] = [(); 3].map(|()| queue.enter(whole_machine(Purpose::Luxury), 0));
-    assert_eq!([queue.evict(0), queue.evict(0)], [Some(newest), None]);
+    assert_eq!([queue.evict(), queue.evict()], [Some(newest), None]);
     queue.enter(whole_machine(Purpose::Education), 0);
-    assert_eq!(queue.evict(0), Some(later));
+    assert_eq!(queue.evict(), Some(later));
     queue.enter(
         Claim {
             person: NodeId(2).into(),
@@ -132,7 +145,7 @@ fn full_queue_evicts_the_lowest_priority_of_the_largest_person() {
         },
         0,
     );
-    assert_eq!(queue.evict(0), Some(oldest));
+    assert_eq!(queue.evict(), Some(oldest));
 }
 
 #[test]
@@ -218,7 +231,7 @@ fn parked_job_keeps_its_memory_and_resumes_first() {
     queue.leave(large, 0);
     let urgent = queue.enter(whole_machine(Purpose::ClimateAdaptation), 0);
     queue.resume(parked, 0);
-    assert_eq!(queue.evict(0), None);
+    assert_eq!(queue.evict(), None);
     assert_eq!(
         [run_next(&mut queue, 0), run_next(&mut queue, 0)],
         [Some(parked), Some(urgent)]
@@ -246,7 +259,7 @@ fn small_jobs_overtake_an_overdue_job_until_its_first_blocker_ends() {
 fn waiting_reservation_is_neither_load_nor_evicted() {
     let mut queue = queue(0);
     queue.reserve(claim(1, 8), 0);
-    assert_eq!((queue.evict(0), queue.demand()), (None, Demand::default()));
+    assert_eq!((queue.evict(), queue.demand()), (None, Demand::default()));
 }
 
 #[test]
@@ -333,7 +346,7 @@ fn job_beyond_the_offer_blocks_nobody() {
     let large = queue.enter(claim(1, 4), 0);
     assert_eq!(admitted(&mut queue, 0), [large]);
     queue.offer(1);
-    assert!(queue.park_if_surplus(large, 0));
+    assert!(queue.park_if_wanted(large, 0));
     queue.resume(large, 0);
     let small = queue.enter(claim(1, 1), 0);
     let own = queue.enter(
@@ -401,14 +414,14 @@ proptest! {
                 }
             }
             for ticket in running.clone() {
-                if queue.park_if_surplus(ticket, now_ms) {
+                if queue.park_if_wanted(ticket, now_ms) {
                     running.remove(&ticket);
                     queue.resume(ticket, now_ms);
                 }
             }
             running.extend(admitted(&mut queue, now_ms));
             started.extend(running.iter().copied());
-            while let Some(ticket) = queue.evict(now_ms) {
+            while let Some(ticket) = queue.evict() {
                 claims.remove(&ticket);
             }
             let held = started.iter().map(|it| claims[it].needs).fold(Capacity::default(), Capacity::saturating_add);

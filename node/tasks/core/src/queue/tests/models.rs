@@ -208,7 +208,7 @@ fn model_needs_no_core_and_is_neither_load_nor_evicted() {
     let loaded = starts(&mut queue, model(2, 15, GpuNeed::None), 0);
     waits(&mut queue, model(3, 15, GpuNeed::None), 0);
     queue.leave(busy, 0);
-    assert_eq!((queue.evict(0), queue.demand()), (None, Demand::default()));
+    assert_eq!((queue.evict(), queue.demand()), (None, Demand::default()));
     queue.leave(loaded, DAY_MS);
     assert_eq!(queue.shares.round_ms(), 1_000);
 }

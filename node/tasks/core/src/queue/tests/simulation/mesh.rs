@@ -9,9 +9,9 @@ use mesh30k_ledger::types::{Hash, NodeId, TimeMs};
 use mesh30k_types::native::{Capacity, ResourceRequest};
 
 use super::workload::{Job, PEOPLE, submissions};
-use crate::backlog::{Action, Backlog, Class, Demand, Entry, HostLoad, Hosts, Turn};
+use crate::backlog::{Action, Backlog, Class, Demand, Displaceable, Entry, HostLoad, Hosts, Turn};
 use crate::person::Person;
-use crate::queue::{Claim, Queue, Ticket, tests};
+use crate::queue::{Claim, GivingWay, Queue, Ticket, tests};
 use crate::schedule::CandidateId;
 
 const LATENCY_MS: u64 = 5;
@@ -267,6 +267,7 @@ impl Mesh<'_> {
         Hosts::Free {
             ranked,
             load: HostLoad::Full,
+            displaceable: Displaceable::default(),
         }
     }
 
@@ -283,6 +284,7 @@ impl Mesh<'_> {
             needs,
             gpu_share_bytes: None,
             is_foreign: person.node != NodeId(host as u64),
+            giving_way: GivingWay::Never,
         }
     }
 
