@@ -85,11 +85,14 @@ impl NodeLayout {
         format!("http://{}", self.api)
     }
 
+    /// Returns the path of the key of the node's account.
+    pub fn account_key_file(&self) -> PathBuf {
+        datadir::keys_of(&self.data_dir).join(ACCOUNT_KEY_FILE)
+    }
+
     /// Reads the key of the node's account.
     pub fn account_key(&self) -> Result<SecretKey> {
-        Ok(read_account_key(
-            &datadir::keys_of(&self.data_dir).join(ACCOUNT_KEY_FILE),
-        )?)
+        Ok(read_account_key(&self.account_key_file())?)
     }
 }
 

@@ -4,6 +4,7 @@ use serde::Serialize;
 
 use crate::demo::cascades::Cascade;
 use crate::demo::closing::Closing;
+use crate::demo::flood::Flood;
 use crate::demo::freeze::FreezeDrill;
 use crate::demo::programs::ProgramRun;
 use crate::demo::task::TaskRun;
@@ -27,6 +28,7 @@ pub struct Report {
     /// The cascades of the emulated agents, in the order they ran.
     pub cascades: Vec<Cascade>,
     pub task: Option<TaskRun>,
+    pub flood: Option<Flood>,
     pub vote: Option<VoteRun>,
     pub freeze: Option<FreezeDrill>,
     pub programs: Option<ProgramRun>,

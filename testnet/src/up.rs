@@ -13,7 +13,7 @@ use mesh30k_terminal::{Console, grouped};
 
 use crate::demo::vote::VotingTimes;
 use crate::demo::{
-    DemoContext, cascades, closing, forming, freeze, grid_task, programs, stalls, task, vote,
+    DemoContext, cascades, closing, flood, forming, freeze, grid_task, programs, stalls, task, vote,
 };
 use crate::genesis;
 use crate::launcher::Fleet;
@@ -56,6 +56,8 @@ pub struct UpOptions {
     pub timelock_ms: Option<u64>,
     /// Whether to exit after the demo. The command then fails if any step failed.
     pub once: bool,
+    /// Whether to print the demo's tables and explanations.
+    pub has_details: bool,
     /// Prints the progress and the report.
     pub console: Console,
     /// The testnet's directory. It must be empty, absent, or contain a stopped testnet, which is
@@ -155,7 +157,7 @@ pub fn run(options: &UpOptions) -> Result<()> {
         );
     }
     let program = std::env::current_exe().context("cannot locate the current executable")?;
-    print_intro(&console, &layout);
+    print_intro(&console, &console.only_if(options.has_details), &layout);
     let started_us = monotonic_us();
     let mut fleet = Fleet::start(&layout, &program)?;
     console.text(&format!("Follow the demo in a browser: {}", page(&layout)));
@@ -232,23 +234,19 @@ fn finish(
     ))
 }
 
-fn print_intro(console: &Console, layout: &Layout) {
+fn print_intro(console: &Console, details: &Console, layout: &Layout) {
     let size = layout.size;
     console.heading("Starting a local testnet");
     console.text(&format!(
-        "{} nodes ({} of them validators) will host {} emulated agents on this machine. The \
-         processes, sockets, consensus and ledger are real. The nodes stand for machines in \
-         different countries, and their links have the delays that were measured between AWS \
-         regions. An emulated agent has no program: its node acts for it, with network delays that \
-         are replayed from real internet measurements.",
+        "{} real nodes run on this machine, with the delays that were measured between AWS regions. \
+         They also act for {} emulated agents. The option --details shows more of each step.",
         size.nodes,
-        size.validators,
         grouped(u64::from(size.agents))
     ));
-    console.note(&format!(
+    details.note(&format!(
         "The rules are those of `mesh30k network launch`, with these exceptions. {} The validators \
-         are seated from the start, every node has money, three users are guardians, and the \
-         treasury is smaller.",
+         are seated from the start, and are also the oracles and reviewers. Every node has money, \
+         three users are guardians, and the treasury is smaller.",
         genesis::describe_differences(&layout.genesis.parameters).join(" ")
     ));
     console.note(&format!("Directory: {}", layout.dir.display()));
@@ -311,8 +309,8 @@ fn drive(
         started_us,
         announced,
     } = *startup;
-    console.heading("1  Start nodes and elect leaders");
-    let ready = ready::wait(fleet, layout, console, stop, started_us)
+    let details = console.only_if(options.has_details);
+    let ready = ready::wait(fleet, layout, &details, stop, started_us)
         .context("the mesh failed to start")?;
     if let Some(Err(error)) = announced.map(|announced| announced.update(&about(layout, fleet))) {
         console.note(&format!(
@@ -323,12 +321,11 @@ fn drive(
         console.text("Resumed the existing testnet; skipping the demo.");
         initial_report(layout.size, &ready)
     } else {
-        run_demo(
-            &DemoContext::open(layout, console, stop)?,
-            fleet,
-            &ready,
-            options.voting_times(),
-        )?
+        let stage = DemoContext {
+            details,
+            ..DemoContext::open(layout, console, stop)?
+        };
+        run_demo(&stage, fleet, &ready, options.voting_times())?
     };
     console.report(&serde_json::to_string(&report)?);
     if !report.failures.is_empty() {
@@ -386,7 +383,40 @@ fn run_demo(
     )?;
     report.replay = formed.map(|formed| formed.replay).unwrap_or_default();
 
-    console.heading("2  Make all emulated agents act at the same time");
+    console.heading("1  Run a program on other nodes, and catch a lying host");
+    // Open the vote now, so that its voting period overlaps with the task.
+    let open = vote::open(stage, times);
+    report.task = step(
+        stage,
+        fleet,
+        &mut report,
+        "task",
+        task::TaskRun::failures,
+        || task::run(stage),
+    )?;
+
+    console.heading("2  Let disaster response displace a luxury job");
+    let flood = step(
+        stage,
+        fleet,
+        &mut report,
+        "flood",
+        |_| Vec::new(),
+        || flood::run(stage),
+    )?;
+    report.flood = flood.flatten();
+
+    console.heading("3  Make real programs act at the same time");
+    report.programs = step(
+        stage,
+        fleet,
+        &mut report,
+        "programs",
+        programs::ProgramRun::failures,
+        || programs::run(stage),
+    )?;
+
+    console.heading("4  Make all emulated agents act at the same time");
     let mut cascades = Vec::new();
     step(
         stage,
@@ -401,19 +431,7 @@ fn run_demo(
     )?;
     report.cascades = cascades;
 
-    console.heading("3  Run a program on other nodes, and catch a lying host");
-    // Open the vote now, so that its voting period overlaps with the task.
-    let open = vote::open(stage, times);
-    report.task = step(
-        stage,
-        fleet,
-        &mut report,
-        "task",
-        task::TaskRun::failures,
-        || task::run(stage),
-    )?;
-
-    console.heading("4  Change a network parameter by vote");
+    console.heading("5  Change a network parameter by vote");
     report.vote = step(
         stage,
         fleet,
@@ -423,7 +441,7 @@ fn run_demo(
         || vote::close(stage, &open?),
     )?;
 
-    console.heading("5  Pause and resume all emulated agents");
+    console.heading("6  Pause and resume all emulated agents");
     report.freeze = step(
         stage,
         fleet,
@@ -431,16 +449,6 @@ fn run_demo(
         "freeze",
         freeze::FreezeDrill::failures,
         || freeze::run(stage),
-    )?;
-
-    console.heading("6  Make real programs act at the same time");
-    report.programs = step(
-        stage,
-        fleet,
-        &mut report,
-        "programs",
-        programs::ProgramRun::failures,
-        || programs::run(stage),
     )?;
 
     console.heading("7  Check node status");
@@ -654,6 +662,7 @@ mod tests {
             voting_ms: None,
             timelock_ms: None,
             once: true,
+            has_details: false,
             console: Console::for_testnet(true),
             dir: Some(dir.clone()),
             keep: false,

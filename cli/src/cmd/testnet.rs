@@ -70,6 +70,9 @@ pub(crate) struct UpArgs {
     /// Run the demo once and exit; the exit code is 0 only if every step passed.
     #[arg(long)]
     once: bool,
+    /// Also print the demo's tables and explanations
+    #[arg(long)]
+    details: bool,
     /// Directory for the testnet's files. If it holds a stopped testnet, that testnet resumes
     /// [default: a new directory, which a later run deletes once two newer runs have ended]
     #[arg(long, value_name = "DIR")]
@@ -101,6 +104,7 @@ impl Testnet {
                 voting_ms: args.voting.map(|span| span.ms),
                 timelock_ms: args.timelock.map(|span| span.ms),
                 once: args.once,
+                has_details: args.details,
                 console: crate::render::console(),
                 dir: args.dir,
                 keep: args.keep,

@@ -15,6 +15,7 @@ pub struct Console {
     to_stderr: bool,
     is_terminal: bool,
     on_broken_pipe: OnBrokenPipe,
+    is_shown: bool,
 }
 
 impl Console {
@@ -30,6 +31,7 @@ impl Console {
             to_stderr: json,
             is_terminal,
             on_broken_pipe: OnBrokenPipe::Exit,
+            is_shown: true,
         }
     }
 
@@ -39,6 +41,15 @@ impl Console {
         Self {
             on_broken_pipe: OnBrokenPipe::Continue,
             ..Self::new(json)
+        }
+    }
+
+    /// Returns a console that prints to the same place, but only if `is_shown`.
+    #[must_use]
+    pub fn only_if(&self, is_shown: bool) -> Self {
+        Self {
+            is_shown,
+            ..self.clone()
         }
     }
 
@@ -122,6 +133,9 @@ impl Console {
 
     /// Writes a line that is already escaped and styled.
     fn put(&self, line: &str) {
+        if !self.is_shown {
+            return;
+        }
         if self.to_stderr {
             // Ignore errors: only the report on stdout is essential.
             let _ = writeln!(io::stderr(), "{line}");

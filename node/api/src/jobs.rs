@@ -61,8 +61,8 @@ pub enum JobState {
     /// The job waits for its inputs, its environment or resources.
     Queued,
     Running,
-    /// The job has started, and waits for a thaw, for funds, or for cores that the owner has taken
-    /// back.
+    /// The job has started, and waits for a thaw, for funds, or for cores that the owner or a more
+    /// important job has taken.
     Paused,
 }
 

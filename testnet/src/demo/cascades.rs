@@ -1,4 +1,4 @@
-//! Demo step 2: schedules all emulated agents to act at the same time, three times.
+//! The demo step that schedules all emulated agents to act at the same time, three times.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -144,13 +144,13 @@ pub fn run(stage: &DemoContext<'_>, done: &mut Vec<Cascade>) -> Result<()> {
     let mut witness = Witness::per_cpu(
         &std::env::current_exe().context("cannot locate the current executable")?,
     )?;
-    stage.console.text(
+    stage.details.text(
         "Each event (a cascade) asks all emulated agents, except the human class, to act at the \
          same time T. The agents get ready early and wait until T on their own clocks. The table \
          shows how many acted within 5, 10 and 50 ms of T, and the median error.",
     );
-    stage.console.line("");
-    stage.console.line(&line(
+    stage.details.line("");
+    stage.details.line(&line(
         [
             "lead time",
             "enrolled",
@@ -178,9 +178,18 @@ pub fn run(stage: &DemoContext<'_>, done: &mut Vec<Cascade>) -> Result<()> {
              demo again when the machine is idle.",
         );
     }
-    show_classes(stage, &sum(done));
+
+    let score = sum(done);
+    let total = &score.total;
+    stage.console.text(&format!(
+        "In {ROUNDS} events, {} of {} actions were within 10 ms of T. These agents have no program, \
+         and their network delays are replayed from real measurements.",
+        percent(total.within(10), total.enrolled),
+        grouped(total.enrolled)
+    ));
+    show_classes(stage, &score);
     super::predictions::show(stage)?;
-    stage.console.note(
+    stage.details.note(
         "Errors are measured by the test harness against the true time, which the mesh does not \
          know. An enrolled agent that never acts counts as a miss. Agent delays are replayed from \
          real measurements (Seattle, PlanetLab, WonderNetwork).",
@@ -260,7 +269,7 @@ fn line([lead, enrolled, five, ten, fifty, median]: [String; 6]) -> String {
 }
 
 fn show_line(stage: &DemoContext<'_>, cascade: &Cascade) {
-    stage.console.line(&line([
+    stage.details.line(&line([
         millis(u64::try_from(cascade.lead_us).unwrap_or(0)),
         grouped(cascade.enrolled),
         percent(cascade.within_5ms, cascade.enrolled),
@@ -271,7 +280,7 @@ fn show_line(stage: &DemoContext<'_>, cascade: &Cascade) {
 }
 
 fn show_classes(stage: &DemoContext<'_>, score: &Score) {
-    let console = stage.console;
+    let console = &stage.details;
     let mut rows: Vec<Vec<String>> = score
         .classes
         .iter()

@@ -1,4 +1,4 @@
-//! Demo step 7: shows each node's ledger height and memory use.
+//! The demo step that shows each node's ledger height and memory use.
 
 use anyhow::Result;
 use mesh30k_api::routes;
@@ -73,8 +73,15 @@ pub fn run(stage: &DemoContext<'_>, fleet: &Fleet) -> Result<Closing> {
         "peak memory",
     ];
     stage
-        .console
+        .details
         .table(&headings, &[3, 4, 5, 6], rows.collect());
+    stage.console.text(&format!(
+        "The ledger has {} final blocks. The largest node needed {} of memory.",
+        grouped(closing.final_height),
+        closing
+            .peak_rss_kib_max
+            .map_or_else(|| "an unknown amount".to_owned(), mebibytes)
+    ));
     Ok(closing)
 }
 

@@ -1,4 +1,4 @@
-//! Demo step 1: shows the elected leader, coordinators and cluster leads.
+//! The demo step that shows the elected leader, coordinators and cluster leads.
 
 use anyhow::Result;
 use mesh30k_api::mesh::{ClusterRow, SectorRow};
@@ -81,7 +81,7 @@ pub fn run(stage: &DemoContext<'_>, ready: &Ready) -> Result<Forming> {
         clusters: clusters().count(),
         replay: said.unwrap_or(REPLAY).to_owned(),
     };
-    let console = stage.console;
+    let console = &stage.details;
     let leader = forming
         .leader
         .map_or_else(|| "none".to_owned(), |node| format!("node {node}"));

@@ -1,4 +1,4 @@
-//! Demo step 5: the operator pauses all agents with a freeze and resumes them with a thaw.
+//! The demo step that the operator pauses all agents with a freeze and resumes them with a thaw.
 
 use std::time::Duration;
 

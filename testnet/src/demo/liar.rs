@@ -1,4 +1,4 @@
-//! Part of demo step 3: makes one host lie about its results, and checks that it is caught and not
+//! Part of the demo's task step: makes one host lie about its results, and checks that it is caught and not
 //! paid.
 //!
 //! The liar gets a task of its own, because placement might not choose it among several hosts. The
@@ -16,8 +16,8 @@ use mesh30k_ledger::types::{Hash, NodeId, Uftns};
 use serde::Serialize;
 
 use super::DemoContext;
-use super::grid_task::{COLUMNS, INPUT_FILE};
-use super::requester::Requester;
+use super::grid_task::{COLUMNS, INPUT_FILE, MODULE_FILE};
+use super::requester::{Requester, TIMEOUT};
 use crate::bonds::HOST_BOND;
 
 /// What happened to the lying host.
@@ -132,7 +132,7 @@ fn run_until_checked(
 ) -> Result<TaskStatus> {
     let columns = COLUMNS.join(" ");
     let mut status = requester.submit(&format!(
-        "--input {INPUT_FILE} --host {host} --rerun --key bob -- {columns}"
+        "{MODULE_FILE} {TIMEOUT} --input {INPUT_FILE} --host {host} --rerun --key bob -- {columns}"
     ))?;
     while !status.state.has_ended() && status.liars.is_empty() {
         stage.stop.check()?;
@@ -147,7 +147,10 @@ fn show(stage: &DemoContext<'_>, liar: &Liar) {
     stage.console.text(&format!(
         "The test harness made node {host} lie, and Bob sent it a job. Bob's node ran the job \
          again before paying and got another output. It paid nothing, and avoids node {host} for a \
-         day. `mesh30k task prove {task}` would also slash the liar's bond of {HOST_BOND}."
+         day."
+    ));
+    stage.details.text(&format!(
+        "`mesh30k task prove {task}` would also slash the liar's bond of {HOST_BOND}."
     ));
 }
 

@@ -2,21 +2,24 @@
 //!
 //! Each step has its own module:
 //!
-//! 1. [`forming`] shows the elected leader, coordinators and cluster leads.
-//! 2. [`cascades`] makes all emulated agents act at the same time; [`truth`] scores the result.
-//! 3. [`task`] runs a WASI program on other nodes and pays for it, after [`liar`] has caught a
+//! 1. [`task`] runs a WASI program on other nodes and pays for it, after [`liar`] has caught a
 //!    lying host.
-//! 4. [`vote`] changes a network parameter by a governance vote.
-//! 5. [`freeze`] pauses and resumes all agents.
-//! 6. [`programs`] makes real programs act at the same time, and checks the report against their
+//! 2. [`flood`] lets disaster response displace a luxury job.
+//! 3. [`programs`] makes real programs act at the same time, and checks the report against their
 //!    logs.
+//! 4. [`cascades`] makes all emulated agents act at the same time; [`truth`] scores the result.
+//! 5. [`vote`] changes a network parameter by a governance vote.
+//! 6. [`freeze`] pauses and resumes all agents.
 //! 7. [`closing`] shows each node's ledger height and memory use.
+//!
+//! Before them, [`forming`] checks the elected leader, coordinators and cluster leads.
 //!
 //! Steps share a [`DemoContext`], which holds the API clients and wallets. Each step prints its
 //! measurements and returns the same values, so the JSON report always matches the printed output.
 
 pub mod cascades;
 pub mod closing;
+pub mod flood;
 pub mod forming;
 pub mod freeze;
 pub mod grid_task;
@@ -45,8 +48,10 @@ use crate::stop::StopFlag;
 pub struct DemoContext<'a> {
     /// The network's files and addresses.
     pub layout: &'a Layout,
-    /// Destination for output.
+    /// Destination for the few lines of each step.
     pub console: &'a Console,
+    /// Destination for tables and explanations.
+    pub details: Console,
     /// Set when the user interrupts the demo.
     pub stop: &'a StopFlag,
     /// An API client for each node, in node order.
@@ -84,6 +89,7 @@ impl<'a> DemoContext<'a> {
         Ok(Self {
             layout,
             console,
+            details: console.clone(),
             stop,
             clients,
             operator,

@@ -18,7 +18,7 @@ pub(super) fn show(stage: &DemoContext<'_>) -> Result<()> {
             .sum::<u64>()
     };
     let measured = sum(|counts| counts.measured);
-    stage.console.text(&format!(
+    stage.details.text(&format!(
         "Predicted within 50 ms: {} of message arrival times, and {} of work durations. The demo \
          picks work durations at random, so only arrival times count towards the service-level \
          objective.",

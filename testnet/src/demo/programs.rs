@@ -1,4 +1,4 @@
-//! Demo step 6: makes real programs act at the same time, and checks the report against their own
+//! The demo step that makes real programs act at the same time, and checks the report against their own
 //! logs.
 //!
 //! Each program is attached with `mesh30k agent attach --on-event`, and needs only `sh` and `date`.
@@ -177,8 +177,8 @@ pub fn run(stage: &DemoContext<'_>) -> Result<ProgramRun> {
         .map(|node| Subscriber::start(stage.layout, node))
         .collect::<Result<Vec<_>>>()?;
     stage.console.text(&format!(
-        "All agents so far were emulated. Now `mesh30k agent attach --on-event` subscribes a real \
-         program on {}. At T, it writes the time to its own log.",
+        "`mesh30k agent attach --on-event` subscribes a program on {}. At the chosen instant T, it \
+         writes the time to its own log.",
         count(subscribers.len(), "node")
     ));
     let result = send_events(stage, &mut subscribers);
@@ -228,7 +228,7 @@ fn send_events(stage: &DemoContext<'_>, subscribers: &mut [Subscriber]) -> Resul
         }
     }
     stage
-        .console
+        .details
         .note("The logged time includes the startup of `sh` and `date`.");
     Ok(run)
 }

@@ -7,11 +7,10 @@ use anyhow::{Context as _, Result, ensure};
 use mesh30k_api::tasks::TaskStatus;
 use mesh30k_client::ApiClient;
 
-use super::grid_task::MODULE_FILE;
 use crate::layout::Layout;
 
-/// The timeout of each task.
-const TIMEOUT: &str = "60s";
+/// The option that limits a task that should end by itself.
+pub(super) const TIMEOUT: &str = "--timeout 60s";
 
 /// The first node, which runs the demo's tasks. The user's own commands reach the same node
 /// afterwards.
@@ -30,33 +29,39 @@ impl<'a> Requester<'a> {
         })
     }
 
-    /// Starts the demo's program in the testnet's directory. `arguments` are separated by spaces.
-    pub(super) fn submit(&self, arguments: &str) -> Result<TaskStatus> {
+    /// Returns a `mesh30k` command for this node, which runs in the testnet's directory.
+    pub(super) fn command(&self) -> Result<Command> {
         let mut command =
             Command::new(std::env::current_exe().context("cannot locate the current executable")?);
         command
             .args(["--api", self.client.base(), "--keys"])
-            .arg(self.layout.keys_dir());
-        command
+            .arg(self.layout.keys_dir())
             .arg("--passphrase-file")
-            .arg(self.layout.passphrase_file());
-        command
-            .args(["run", MODULE_FILE, "--detach", "--timeout", TIMEOUT])
-            .args(arguments.split_whitespace());
-        let output = command
+            .arg(self.layout.passphrase_file())
             .current_dir(&self.layout.dir)
-            .stdin(Stdio::null())
-            .output();
-        let output = output.context("cannot start `mesh30k run`")?;
+            .stdin(Stdio::null());
+        Ok(command)
+    }
+
+    /// Runs a command that must succeed, and returns its stdout.
+    pub(super) fn stdout_of(mut command: Command) -> Result<String> {
+        let output = command.output().context("cannot start `mesh30k`")?;
         let stderr = String::from_utf8_lossy(&output.stderr);
         ensure!(
             output.status.success(),
-            "`mesh30k run {MODULE_FILE} {arguments}` failed: {}",
+            "{command:?} failed: {}",
             stderr.trim()
         );
-        Ok(self
-            .client
-            .find_task(String::from_utf8_lossy(&output.stdout).trim())?)
+        Ok(String::from_utf8_lossy(&output.stdout).trim().to_owned())
+    }
+
+    /// Starts a task. `arguments` are those of `mesh30k run`, separated by spaces.
+    pub(super) fn submit(&self, arguments: &str) -> Result<TaskStatus> {
+        let mut command = self.command()?;
+        command
+            .args(["run", "--detach"])
+            .args(arguments.split_whitespace());
+        Ok(self.client.find_task(&Self::stdout_of(command)?)?)
     }
 
     /// Runs the program until its task is settled. Returns the task's status and the stdout of all

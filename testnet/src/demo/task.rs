@@ -1,4 +1,4 @@
-//! Demo step 3: runs the [grid task](grid_task) on other nodes and pays for it from Bob's account.
+//! The demo step that runs the [grid task](grid_task) on other nodes and pays for it from Bob's account.
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -13,7 +13,7 @@ use serde::Serialize;
 use super::DemoContext;
 use super::grid_task::{self, GridTotals, INPUT_FILE, MERGE_ARGUMENTS, MODULE_FILE};
 use super::liar::{self, Liar};
-use super::requester::Requester;
+use super::requester::{Requester, TIMEOUT};
 use crate::bonds;
 
 /// File name of the results of all parts, in the testnet's directory.
@@ -75,10 +75,14 @@ pub fn run(stage: &DemoContext<'_>) -> Result<TaskRun> {
     let requester = Requester::open(stage.layout)?;
     let liar = liar::catch(stage, &requester)?;
     let map_arguments = grid_task::map_arguments(stage.layout.size.nodes);
-    let (status, partial) = requester.run(&format!("--input {INPUT_FILE} {map_arguments}"))?;
+    let (status, partial) = requester.run(&format!(
+        "{MODULE_FILE} {TIMEOUT} --input {INPUT_FILE} {map_arguments}"
+    ))?;
     fs::write(stage.layout.dir.join(PARTIAL_FILE), partial)
         .with_context(|| format!("cannot write {PARTIAL_FILE}"))?;
-    let (_, merged) = requester.run(&format!("--input {PARTIAL_FILE} {MERGE_ARGUMENTS}"))?;
+    let (_, merged) = requester.run(&format!(
+        "{MODULE_FILE} {TIMEOUT} --input {PARTIAL_FILE} {MERGE_ARGUMENTS}"
+    ))?;
     let totals = grid_task::parse_output(&merged)?;
     let runs: Vec<_> = requester
         .client
@@ -111,13 +115,13 @@ fn show(stage: &DemoContext<'_>, run: &TaskRun, totals: &GridTotals, bill: &Bill
     let console = stage.console;
     console.text(&format!(
         "Bob ran {MODULE_FILE}, an ordinary C program compiled for WASI, to add up the wind energy \
-         of six US power grids from January to August 2022. It ran in {} parts on {}:",
+         of six US power grids from January to August 2022. It ran in {} parts on {}.",
         run.parts,
         count(run.hosts.len(), "node")
     ));
     let command = grid_task::command("mesh30k", Path::new(""), stage.layout.size.nodes);
     for line in &command {
-        console.line(&format!("    {line}"));
+        stage.details.line(&format!("    {line}"));
     }
     let rows = totals.iter().map(|(grid, total)| {
         vec![
@@ -126,12 +130,12 @@ fn show(stage: &DemoContext<'_>, run: &TaskRun, totals: &GridTotals, bill: &Bill
             format!("{:.2}", total.wind_kwh as f64 / 1e9),
         ]
     });
-    console.table(&["grid", "hours", "wind, TWh"], &[1, 2], rows.collect());
+    stage
+        .details
+        .table(&["grid", "hours", "wind, TWh"], &[1, 2], rows.collect());
     console.text(&format!(
         "The result {} an independent computation. Bob paid {} for {} parts, after his node had \
-         run {} of them again. Fees were {}. All runs together used an estimated {} mJ and \
-         emitted {} CO2e (from fuel, uncertain by a factor of about 3). {} ledger receipts were \
-         verified offline.",
+         run {} of them again.",
         if run.is_correct {
             "matches"
         } else {
@@ -140,6 +144,10 @@ fn show(stage: &DemoContext<'_>, run: &TaskRun, totals: &GridTotals, bill: &Bill
         Uftns(run.price_uftns),
         run.paid_parts,
         bill.verified_parts,
+    ));
+    stage.details.text(&format!(
+        "Fees were {}. All runs together used an estimated {} mJ and emitted {} CO2e (from fuel, \
+         uncertain by a factor of about 3). {} ledger receipts were verified offline.",
         bill.fees_uftns,
         grouped(run.energy_mj),
         CarbonMass(run.carbon_ug),

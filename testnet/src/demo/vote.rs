@@ -1,4 +1,4 @@
-//! Demo step 4: passes a governance proposal and checks that it changes the mesh's behaviour.
+//! The demo step that passes a governance proposal and checks that it changes the mesh's behaviour.
 //!
 //! A testnet starts with a voting period of seconds, so that the demo is quick. If the testnet
 //! keeps running, the same proposal lengthens the period, so that a person has time to type a vote.
