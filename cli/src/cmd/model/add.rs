@@ -82,7 +82,7 @@ impl AddArgs {
         };
         added.header.licence = self.licence.clone().or(added.header.licence);
         let blob = root_of(&node, &added.files)?;
-        let publication = Publication {
+        let mut publication = Publication {
             about: description(
                 &added.header,
                 &added.source,
@@ -99,6 +99,14 @@ impl AddArgs {
         let replaced = holder.as_ref().filter(|holder| holder.blob != blob);
         if let Some(replaced) = replaced {
             self.check_may_replace(session, &node, replaced)?;
+        }
+        let is_listed = publication.existing_listing(session, &node)?.is_some();
+        if is_listed && !publication.provenance.parents.is_empty() {
+            note("This file was added before, so its parents keep the shares that they have.");
+        }
+        if let Some(replaced) = replaced.filter(|_| !is_listed) {
+            let old = node.listing(&replaced.listing.to_string(), None)?.record;
+            publication.provenance = publication.provenance.for_replacement(&old)?;
         }
 
         let account = session.sender(NODE_KEY)?.0;
@@ -155,7 +163,7 @@ impl AddArgs {
             "Added {name}, {kind}, as listing {}: {bytes}, licence {licence}.",
             listing.short()
         ));
-        if publication.provenance != Provenance::default() {
+        if publication.provenance.has_terms() {
             out.hint(format_args!(
                 "`mesh30k market show {name}` shows its calls and its parents' shares. Each host \
                  asserts which file it serves, and pays the royalty out of its price, if it has one."

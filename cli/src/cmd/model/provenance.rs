@@ -1,10 +1,11 @@
 //! The parents and the royalty of a model's listing.
 
-use anyhow::{Context as _, Result, ensure};
+use anyhow::{Context as _, Result, bail, ensure};
 use clap::Args;
 use mesh30k_client::ApiClient;
 use mesh30k_ledger::features::market::Listing;
 use mesh30k_ledger::operation::{MAX_PARENTS_PPM, Parent};
+use mesh30k_terminal::count;
 
 use super::stored;
 use crate::exit::UsageError;
@@ -62,6 +63,32 @@ impl ProvenanceArgs {
 }
 
 impl Provenance {
+    /// Returns whether there is a parent or a royalty.
+    pub(super) fn has_terms(&self) -> bool {
+        !self.parents.is_empty() || self.royalty_ppm.is_some_and(|ppm| ppm > 0)
+    }
+
+    /// Returns the terms of a new file that replaces `old`. They cannot be added later, so this fails
+    /// if the old ones would be dropped by omission.
+    pub(super) fn for_replacement(&self, old: &Listing) -> Result<Self> {
+        let old_ppm = old.terms.royalty_ppm;
+        if *self == Self::default() && (old_ppm > 0 || !old.payees.is_empty()) {
+            let name = &old.terms.title;
+            bail!(UsageError(format!(
+                "{name} has a royalty of {} and {}, and a new file's terms cannot be added later; see \
+                 them with `mesh30k market show {name}`, and repeat --royalty and --derived-from, \
+                 or drop them with --royalty 0%",
+                percent(old_ppm),
+                count(old.payees.len(), "ancestor")
+            )));
+        }
+
+        Ok(Self {
+            parents: self.parents.clone(),
+            royalty_ppm: self.royalty_ppm.or(Some(old_ppm)),
+        })
+    }
+
     /// Returns the terms with which to publish a listing again. Fails if they would add a parent or
     /// raise the royalty.
     pub(super) fn for_existing(&self, listing: &Listing) -> Result<Self> {

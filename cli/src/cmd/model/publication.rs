@@ -3,7 +3,7 @@
 use anyhow::{Context as _, Result, bail};
 use mesh30k_api::blobs::BlobPin;
 use mesh30k_client::{ApiClient, ClientError};
-use mesh30k_ledger::features::market::{Content, Item, ListingTerms};
+use mesh30k_ledger::features::market::{Content, Item, Listing, ListingTerms};
 use mesh30k_ledger::operation::{Operation, Publish};
 use mesh30k_ledger::types::{Hash, Uftns};
 use mesh30k_models::files::{ModelListing, Stage};
@@ -32,6 +32,19 @@ impl Publication {
     /// Returns the id of the listing. A candidate keeps it when it gets the model's name.
     pub(super) fn listing_id(&self, session: &Session) -> Result<Hash> {
         Ok(item_of(self.blob).listing_id(&session.sender(NODE_KEY)?.0))
+    }
+
+    /// Returns this account's listing of the files, if it has added them before.
+    pub(super) fn existing_listing(
+        &self,
+        session: &Session,
+        node: &ApiClient,
+    ) -> Result<Option<Listing>> {
+        match node.listing(&self.listing_id(session)?.to_string(), None) {
+            Ok(row) => Ok(Some(row.record)),
+            Err(ClientError::Refused(problem)) if problem.status == 404 => Ok(None),
+            Err(error) => Err(error.into()),
+        }
     }
 
     /// Gives the name to these files. The ledger closes the listing of `holder`, which has it now.
@@ -74,10 +87,9 @@ impl Publication {
             )));
         }
 
-        let provenance = match node.listing(&id.to_string(), None) {
-            Ok(row) => self.provenance.for_existing(&row.record)?,
-            Err(ClientError::Refused(problem)) if problem.status == 404 => self.provenance.clone(),
-            Err(error) => return Err(error.into()),
+        let provenance = match self.existing_listing(session, node)? {
+            Some(listing) => self.provenance.for_existing(&listing)?,
+            None => self.provenance.clone(),
         };
         let about = stage.describe(&self.about);
         let op = listing_operation(node, self.blob, &title, about, provenance)?;

@@ -130,6 +130,11 @@ fn host_of_a_derived_model_pays_its_royalty() {
     let (hub, id) = add_models(&newcomer.shell, "--royalty 5%");
     let raise = hub.model(&newcomer.shell, "add tuned.gguf --royalty 6%");
     ends(raise, 2, "cannot rise");
+    let mut file = fs::read(newcomer.shell.home().join("tiny.gguf")).unwrap();
+    *file.last_mut().unwrap() ^= 2;
+    fs::write(newcomer.shell.home().join("v2.gguf"), file).unwrap();
+    let replace = hub.model(&newcomer.shell, "add v2.gguf --name tuned --replace");
+    ends(replace, 2, "cannot be added later");
 
     let server = Hub::start(&founder.shell);
     prints(&founder.shell, &format!("market show {id}"), "0 runs");
