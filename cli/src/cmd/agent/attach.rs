@@ -69,7 +69,7 @@ pub(crate) struct Attach {
     events_per_hour: Option<u32>,
     /// Run the program as an MCP server on stdio, and turn its tools into actions for plans. NAME
     /// defaults to the server's own name.
-    #[arg(long, conflicts_with_all = ["model", "person", "manual", "resident", "skill", "spend", "trial"])]
+    #[arg(long, conflicts_with_all = ["model", "person", "manual", "resident", "skill", "spend", "trial_input"])]
     mcp: bool,
     /// The MCP tools that have no effects, separated by commas, or `all`. A plan asks before it
     /// repeats any other call.
@@ -138,9 +138,9 @@ pub(crate) struct Attach {
     energy: EnergySource,
     /// Input for the trial task [default: "Say hello in five words.", and no trial for a person]
     #[arg(long, value_name = "TEXT")]
-    trial: Option<String>,
+    trial_input: Option<String>,
     /// Skip the trial task.
-    #[arg(long, conflicts_with = "trial")]
+    #[arg(long, conflicts_with = "trial_input")]
     no_trial: bool,
 }
 
@@ -154,9 +154,9 @@ impl Attach {
         definition
             .check_subscription(self.save)
             .map_err(|error| UsageError(error.to_string()))?;
-        if self.trial.is_some() && !definition.takes_tasks() {
+        if self.trial_input.is_some() && !definition.takes_tasks() {
             bail!(UsageError(
-                "this --on-event agent takes no tasks, so it has no trial; remove --trial"
+                "this --on-event agent takes no tasks, so it has no trial; remove --trial-input"
                     .to_owned()
             ));
         }
@@ -167,7 +167,7 @@ impl Attach {
         // A person is asked a trial question only on request. A tool could have effects.
         let has_trial =
             !self.no_trial && !definition.person && !definition.mcp && definition.takes_tasks();
-        let input = match self.trial {
+        let input = match self.trial_input {
             None if has_trial => Some(TRIAL_INPUT.to_owned()),
             given => given,
         };

@@ -29,7 +29,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// Maximum number of characters shown of the trial's input and output.
 const SHOWN_CHARS_MAX: usize = 66;
 const FAILED: &str =
-    "the trial failed (change its input with --trial TEXT, or skip it with --no-trial)";
+    "the trial failed (change its input with --trial-input TEXT, or skip it with --no-trial)";
 
 /// Whether callers were seen to be able to find a new agent.
 #[derive(Clone, Copy)]
