@@ -9,7 +9,7 @@ use anyhow::{Context as _, Result, anyhow, bail};
 use mesh30k_config::datadir;
 use mesh30k_config::running::{self, AnnouncementGuard, RunningNode, RunningTestnet};
 use mesh30k_runtime::clock::{monotonic_us, wall_ms};
-use mesh30k_terminal::{Console, grouped};
+use mesh30k_terminal::{Console, count, grouped};
 
 use crate::demo::vote::VotingTimes;
 use crate::demo::{
@@ -238,9 +238,9 @@ fn print_intro(console: &Console, details: &Console, layout: &Layout) {
     let size = layout.size;
     console.heading("Starting a local testnet");
     console.text(&format!(
-        "{} real nodes run on this machine, with the delays that were measured between AWS regions. \
-         They also act for {} emulated agents. The option --details shows more of each step.",
-        size.nodes,
+        "This machine runs {}, with the delays that were measured between AWS regions, and {} \
+         emulated agents. The option --details shows more of each step.",
+        count(size.nodes as usize, "real node"),
         grouped(u64::from(size.agents))
     ));
     details.note(&format!(

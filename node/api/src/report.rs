@@ -2,7 +2,8 @@
 
 use mesh30k_arrival_core::event::EventId;
 use mesh30k_ledger::types::{AgentId, ClusterId, NodeId, SectorId, SpanMs, TimeMs};
-use mesh30k_membership_core::sli::{Counts, Granularity, Sli, Target, WorkCounts};
+use mesh30k_membership_core::sli::{Counts, Granularity, Sli, Target};
+use mesh30k_membership_core::work::WorkCounts;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 

@@ -5,7 +5,8 @@ use clap::{Args, ValueEnum};
 use mesh30k_api::report::{SliParams, SliPeriod, SliRow};
 use mesh30k_api::routes;
 use mesh30k_ledger::types::{SectorId, SpanMs};
-use mesh30k_membership_core::sli::{Granularity, Sli, WorkCounts};
+use mesh30k_membership_core::sli::{Granularity, Sli};
+use mesh30k_membership_core::work::WorkCounts;
 use mesh30k_terminal::grouped;
 
 use crate::output::or_dash;

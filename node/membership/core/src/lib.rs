@@ -51,3 +51,4 @@ pub mod sli;
 #[doc(hidden)]
 pub mod test_support;
 pub mod tuning;
+pub mod work;

@@ -309,6 +309,4 @@ fn keep(
 }
 
 #[cfg(test)]
-mod simulation;
-#[cfg(test)]
 mod tests;

@@ -5,7 +5,7 @@ use std::convert::Infallible;
 
 use mesh30k_ledger::types::{AgentId, Capabilities, NodeId};
 use mesh30k_membership_core::heartbeat::AgentReport;
-use mesh30k_membership_core::sli::{WorkCounts, WorkTotals};
+use mesh30k_membership_core::work::{WorkCounts, WorkTotals};
 use mesh30k_runtime::clock::monotonic;
 use mesh30k_tasks_core::order::Work;
 use mesh30k_tasks_core::reservations::Place as _;

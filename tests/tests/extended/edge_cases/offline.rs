@@ -166,7 +166,7 @@ fn testnet_with_explicit_directory_needs_no_home() {
         "--agents",
         "2",
     ]);
-    up.wait_for("Start nodes and elect leaders");
+    up.wait_for("The mesh was ready");
     assert!(
         up.said().contains("Other commands cannot discover"),
         "{}",

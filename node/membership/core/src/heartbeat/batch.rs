@@ -15,7 +15,7 @@ use serde::{Deserialize, Serialize};
 use super::MAX_LIVE_BATCHES;
 use crate::agent_state::{AgentState, EnergySource};
 use crate::impedance::Impedance;
-use crate::sli::WorkTotals;
+use crate::work::WorkTotals;
 
 /// Maximum number of reports in a batch, equal to the maximum number of agents per host.
 pub const MAX_REPORTS: usize = MAX_AGENTS_PER_HOST as usize;

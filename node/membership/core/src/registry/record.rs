@@ -10,7 +10,7 @@ use crate::agent_state::{AgentState, EnergySource};
 use crate::heartbeat::{AgentReport, NodeFilter};
 use crate::impedance::{DEGRADED_ABOVE_SCORE, Impedance, score};
 use crate::reliability::RELIABILITY_PRIOR_PPM;
-use crate::sli::WorkTotals;
+use crate::work::WorkTotals;
 
 /// An agent's registration on the ledger.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]

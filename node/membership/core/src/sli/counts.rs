@@ -3,8 +3,8 @@
 use borsh::{BorshDeserialize, BorshSerialize};
 use serde::{Deserialize, Serialize};
 
-use super::WorkCounts;
 use crate::registry::LogSketch;
+use crate::work::WorkCounts;
 
 /// A ratio, stored as numerator and denominator so that it can be summed exactly.
 #[derive(

@@ -28,4 +28,4 @@ pub use event::{DispatchedEvent, EventOutcome, LastEvent};
 pub use history::{Granularity, SliExcerpt, SliHistory, Window};
 pub use indicator::{Sli, Target};
 pub use uptime::{AvailabilitySample, UptimeMeter};
-pub use work::{WorkCounts, WorkMeter, WorkTotals};
+pub use work::WorkMeter;

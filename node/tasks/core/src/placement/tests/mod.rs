@@ -1,3 +1,5 @@
+mod simulation;
+
 use mesh30k_ledger::features::freeze::Freezer;
 use mesh30k_ledger::types::{
     AgentId, ClusterId, Height, PolicyTarget, ProposalId, Scope, SectorId, TimeMs,

@@ -12,8 +12,8 @@ use mesh30k_membership_core::registry::{Breadth, Registry};
 use mesh30k_membership_core::test_support::{batch, registration, report};
 use mesh30k_types::native::Capacity;
 
-use super::*;
 use crate::observed::{ObservedWaits, TimedJob};
+use crate::placement::*;
 use crate::queue::{Claim, GivingWay, Queue, QueueLoad};
 use crate::schedule::tests::host;
 use crate::schedule::{Candidate, Scheduler};
