@@ -77,9 +77,14 @@ impl SavedAgents {
     /// saved.
     pub fn remove(&self, name: AgentName) -> io::Result<bool> {
         match mesh30k_files::remove(&definition_file(&self.0.data_dir, name)) {
-            Err(error) if error.kind() == ErrorKind::NotFound => Ok(false),
-            removed => removed.map(|()| true),
+            Err(error) if error.kind() == ErrorKind::NotFound => return Ok(false),
+            removed => removed?,
         }
+
+        // The same definition may be saved again before the next scan. The missing row then shows
+        // that the old process was stopped, and has not failed.
+        self.0.rows.lock().remove(&name);
+        Ok(true)
     }
 
     async fn scan(&self, tasks: &mut BTreeMap<AgentName, JoinHandle<()>>) {
@@ -113,7 +118,7 @@ impl SavedAgents {
         while let Some(revision) = self.revision(&file).await {
             let mut now = row
                 .take()
-                .filter(|row| row.revision == revision)
+                .filter(|row| row.revision == revision && self.has_row(name))
                 .unwrap_or_else(|| {
                     backoff = RestartDelay::default();
                     SavedRow {
@@ -132,7 +137,7 @@ impl SavedAgents {
                     ..now.clone()
                 },
             );
-            let Some(reason) = self.run(&file, revision).await else {
+            let Some(reason) = self.run(name, &file, revision).await else {
                 continue;
             };
             if now.failure.as_ref() != Some(&reason) {
@@ -150,14 +155,14 @@ impl SavedAgents {
             row = Some(now);
             let pause = backoff.after_crash(monotonic());
             // A changed file ends the pause early.
-            let _ = timeout(pause, self.changed(&file, revision)).await;
+            let _ = timeout(pause, self.changed(name, &file, revision)).await;
         }
         self.0.rows.lock().remove(&name);
     }
 
     /// Runs the agent's process once. Returns why it exited, or `None` if the supervisor stopped
     /// it.
-    async fn run(&self, file: &Path, revision: Hash) -> Option<String> {
+    async fn run(&self, name: AgentName, file: &Path, revision: Hash) -> Option<String> {
         let mut command = match own_command(self.0.api) {
             Ok(command) => command,
             Err(error) => return Some(format!("cannot find the node's executable: {error}")),
@@ -173,8 +178,8 @@ impl SavedAgents {
         let stdin = child.stdin.take();
         let mut exit = Box::pin(exit_reason(&mut child));
         tokio::select! {
-            reason = &mut exit => return self.revision(file).await.filter(|now| *now == revision).map(|_| reason),
-            () = self.changed(file, revision) => {}
+            reason = &mut exit => return self.is_unchanged(name, file, revision).await.then_some(reason),
+            () = self.changed(name, file, revision) => {}
         }
         drop(stdin);
         let has_exited = timeout(STOP_TIMEOUT, exit).await.is_ok();
@@ -187,13 +192,21 @@ impl SavedAgents {
     }
 
     /// Returns when the file is changed or deleted, or the node stops.
-    async fn changed(&self, file: &Path, revision: Hash) {
-        while self.revision(file).await == Some(revision) {
+    async fn changed(&self, name: AgentName, file: &Path, revision: Hash) {
+        while self.is_unchanged(name, file, revision).await {
             self.0
                 .stop
                 .run_until_cancelled(shared_tick::sleep(SCAN_INTERVAL))
                 .await;
         }
+    }
+
+    async fn is_unchanged(&self, name: AgentName, file: &Path, revision: Hash) -> bool {
+        self.revision(file).await == Some(revision) && self.has_row(name)
+    }
+
+    fn has_row(&self, name: AgentName) -> bool {
+        self.0.rows.lock().contains_key(&name)
     }
 
     /// Returns the hash of the file's content, or `None` if its agent must not run. Waits while the
