@@ -367,6 +367,7 @@ impl<'a> Host<'a> {
                     (ran_ms >= self.setup.parts_ms[run.id.part as usize]).then_some(Exit::Code(0))
                 };
                 if let Some(exit) = exit {
+                    oracle.executions[execution].has_exited = true;
                     let output = Output::of(execution, exit, oracle);
                     let finished = RunEvent::Finished {
                         output_bytes: OUTPUT_BYTES,

@@ -27,6 +27,7 @@ pub(super) struct Execution {
     pub(super) ran_ms: u64,
     /// The time for which a freeze or more important work has paused it. This counts towards its age.
     pub(super) frozen_ms: u64,
+    pub(super) has_exited: bool,
 }
 
 #[derive(Debug)]
@@ -56,6 +57,12 @@ pub(super) struct Oracle {
     is_restored: bool,
     gang_start: Option<MeshTimeUs>,
     has_requester_crashed: bool,
+}
+
+impl Execution {
+    const fn age_ms(&self) -> u64 {
+        self.ran_ms + self.frozen_ms
+    }
 }
 
 impl Oracle {
@@ -117,6 +124,7 @@ impl Oracle {
             started_ms: self.now_ms,
             ran_ms: 0,
             frozen_ms: 0,
+            has_exited: false,
         });
         let execution = self.executions.len() - 1;
         self.marks.insert(Self::mark_of(execution), vec![execution]);
@@ -186,22 +194,22 @@ impl Oracle {
         self.detached.insert(id);
     }
 
-    /// The requester stops one run of a part in favour of the `others`.
+    fn latest_execution(&self, run: (NodeId, RunId)) -> Option<&Execution> {
+        self.executions.iter().rfind(|it| (it.host, it.id) == run)
+    }
+
+    /// The requester stops one run of a part in favour of the `others`. One of them must have ended,
+    /// or be at least as old.
     pub(super) fn on_stopped_for(&mut self, stopped: (NodeId, RunId), others: &[(NodeId, RunId)]) {
-        let age_ms = |run: (NodeId, RunId)| {
-            self.executions
-                .iter()
-                .rfind(|it| (it.host, it.id) == run)
-                .map_or(0, |execution| execution.ran_ms + execution.frozen_ms)
-        };
-        let longest_ms = others
-            .iter()
-            .copied()
-            .map(age_ms)
-            .max()
-            .expect("the only run of a part was stopped");
+        assert!(!others.is_empty(), "the only run of a part was stopped");
+        let stopped_ms = self.latest_execution(stopped).map_or(0, Execution::age_ms);
+        let mut survivors = others.iter().map(|run| self.latest_execution(*run));
+        let is_justified = survivors.any(|survivor| {
+            survivor.is_some_and(|it| it.has_exited)
+                || stopped_ms <= survivor.map_or(0, Execution::age_ms) + AGE_ERROR_MS
+        });
         assert!(
-            age_ms(stopped) <= longest_ms + AGE_ERROR_MS,
+            is_justified,
             "an older run was stopped: {:?}",
             self.executions
         );
