@@ -137,6 +137,10 @@ impl Dispatcher<'_> {
         self.returning
             .iter()
             .find_map(|(part, on)| match self.placement_on(*part, *on, now) {
+                // Only a hedge gives a paid part two runs, and their race goes on.
+                Some(placement) if self.attempt_count(*part) > 0 => {
+                    Some((*part, Action::Hedge(placement)))
+                }
                 Some(placement) => Some((*part, Action::Start(placement))),
                 None if self.is_late(record, *part, *on, now) => self
                     .choose(*part, 0, |_| true, recent, now)

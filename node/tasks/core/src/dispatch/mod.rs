@@ -288,6 +288,11 @@ impl<'a> Dispatcher<'a> {
         attempts.map(|((_, on), attempt)| (*on, attempt))
     }
 
+    /// Returns whether a run from before a restart waits to be followed again.
+    pub(crate) fn is_returning(&self, part: u32, on: CandidateId) -> bool {
+        self.returning.contains(&(part, on))
+    }
+
     /// Returns the candidate of a run from before a restart that is not followed yet.
     fn returning_to(&self, part: u32) -> Option<CandidateId> {
         self.returning

@@ -115,7 +115,8 @@ impl<E: Effects> Driver<'_, E> {
         }
     }
 
-    /// Returns the runs of a part that were placed before a restart, and have no attempt.
+    /// Returns the runs of a part that have no attempt: those from before a restart, and paid ones
+    /// that were interrupted.
     pub(super) fn unfollowed_runs(&self, part: u32) -> Vec<PlacedRun> {
         let record = self.effects.record();
         record

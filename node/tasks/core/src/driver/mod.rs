@@ -333,13 +333,7 @@ impl<'a, E: Effects> Driver<'a, E> {
                 );
                 self.effects.note(part, Stage::Retried, detail);
             }
-            Action::Abandon(on) => {
-                let run = self.effects.record().run_on(part, on).copied();
-                if let Some(run) = run {
-                    self.effects.command(on.host, run.id, RunCommand::Release);
-                }
-                self.effects.log(Event::Abandoned { part, on });
-            }
+            Action::Abandon(on) => self.abandon(part, on),
             Action::Accept => {
                 if let Some(doubted) = self.doubted.remove(&part) {
                     self.finish(part, doubted);
@@ -357,7 +351,23 @@ impl<'a, E: Effects> Driver<'a, E> {
             .find(|target| target.candidate.id == placement.candidate.id);
         let target = *target
             .ok_or_else(|| Failure::internal(format!("cannot order part {part} {placement}")))?;
+
+        // An interrupted paid run stays in the record only until its part goes elsewhere.
+        for run in self.unfollowed_runs(part) {
+            if run.on != placement.candidate.id && !self.dispatcher.is_returning(part, run.on) {
+                self.abandon(part, run.on);
+            }
+        }
         self.start_attempt(part, &target, format!("{why}{placement}"))
+    }
+
+    /// Gives up a run that has no attempt.
+    fn abandon(&mut self, part: u32, on: CandidateId) {
+        let run = self.effects.record().run_on(part, on).copied();
+        if let Some(run) = run {
+            self.effects.command(on.host, run.id, RunCommand::Release);
+        }
+        self.effects.log(Event::Abandoned { part, on });
     }
 
     fn resume(&mut self, part: u32, target: &Target) -> Result<(), Failure> {

@@ -356,10 +356,7 @@ impl TaskRecord {
         let is_new = self
             .run_on(part, placed.on)
             .is_none_or(|run| run.id != placed.id);
-        // A paid run is followed only while the task reserves its price, so a later placement replaces it.
-        self.give_up_runs(part, |run| {
-            is_new && (run.on == placed.on || run.free.is_none())
-        });
+        self.give_up_runs(part, |run| is_new && run.on == placed.on);
         if let Some(PartState::Waiting { runs }) = self.parts.get_mut(part as usize)
             && let Some(history) = self.histories.get_mut(part as usize)
         {
