@@ -5,7 +5,7 @@
 
 use mesh30k_ledger::types::TimeMs;
 
-use super::{Action, Dispatcher};
+use super::{Action, Dispatcher, Slot};
 use crate::run::Phase;
 use crate::schedule::{CandidateId, DISPLACE_AFTER_MS};
 
@@ -13,6 +13,15 @@ impl Dispatcher<'_> {
     /// Returns whether one more part on a candidate would displace a job.
     pub(super) fn would_displace(&self, on: CandidateId) -> bool {
         self.scheduler.displaceable(on) > 0
+    }
+
+    /// Returns whether a part waits for a job that is giving way to it.
+    pub(crate) fn awaits_displacement(&self, now: TimeMs) -> bool {
+        self.attempts.values().any(|attempt| {
+            attempt.slot == Slot::Displacing
+                && matches!(attempt.phase, Phase::Sent | Phase::Queued)
+                && now.since_ms(attempt.started) < attempt.slot.stay_ms()
+        })
     }
 
     /// Returns the wanted host that should make room for a part, if none has room for it.

@@ -74,6 +74,13 @@ impl<E: Effects> Driver<'_, E> {
     pub(super) fn poll_barrier(&mut self) {
         let ready = self.ready_parts();
         let open = self.effects.record().waiting().len();
+
+        // A slot that is freed now would cost another job its place when the gang returns.
+        let can_start = open >= self.submission.spec.minimum() as usize;
+        if can_start && self.dispatcher.awaits_displacement(self.effects.now()) {
+            return;
+        }
+
         let ordered = self.attempts_in(|state| state != State::Ended).len();
         let queued = ordered.saturating_sub(ready.len());
         let decision = self.barrier.poll(

@@ -178,7 +178,9 @@ impl<'a> Host<'a> {
         for run in runs {
             self.advance(run, weather, oracle);
         }
-        if !weather.has(Fault::Freeze) && !weather.has(Fault::Displacement(self.node)) {
+        let is_full =
+            weather.has(Fault::Displacement(self.node)) || weather.has(Fault::GivingWay(self.node));
+        if !weather.has(Fault::Freeze) && !is_full {
             self.start_programs(oracle);
         }
         let now = self.now();

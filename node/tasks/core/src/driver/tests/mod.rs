@@ -84,6 +84,8 @@ enum Fault {
     Freeze,
     /// More important jobs take all slots of the node.
     Displacement(NodeId),
+    /// Less important jobs have all slots of the node, and take this long to give way.
+    GivingWay(NodeId),
     /// The ledger makes no block.
     LedgerOutage,
     /// The requester's store is backed up.

@@ -336,10 +336,13 @@ impl<'a> Requester<'a> {
         });
         let target = |(host, slots): (&Host<'_>, &u32)| {
             let typical = crate::schedule::tests::host(host.node.0);
+            let is_giving_way = weather.has(Fault::GivingWay(host.node));
+            let displaceable = if is_giving_way { *slots } else { 0 };
             let candidate = Candidate {
                 is_local: host.node == ME,
                 slots: *slots,
-                queued: host.load(),
+                queued: host.load() + displaceable,
+                displaceable,
                 rate,
                 ..typical
             };

@@ -113,6 +113,31 @@ fn both_runs_are_found_again_after_a_restart_of_the_requester() {
 }
 
 #[test]
+fn paid_run_and_its_hedge_both_survive_a_restart_of_the_requester() {
+    let setup = Setup::new(Kind::PaidWasi, vec![8 * MINUTE_MS, 5_000], &[0, 1, 1]);
+    let crash = (Fault::Crash(ME), 4 * MINUTE_MS, 4 * MINUTE_MS + 2_000);
+    let ending = simulate(&setup, &Schedule(vec![crash]), 0);
+
+    let executions = &ending.oracle.executions;
+    let long_runs: Vec<_> = executions.iter().filter(|it| it.id.part == 0).collect();
+    assert_eq!(long_runs.len(), 2);
+    assert_eq!(result(&ending).0, long_runs[0].host);
+}
+
+#[test]
+fn gang_keeps_its_slots_while_a_job_gives_way_to_it() {
+    let setup = Setup::new(Kind::Gang, vec![5_000; 2], &[0, 1, 1]);
+    let faults = vec![
+        (Fault::GivingWay(A), 0, 3 * SECOND_MS),
+        (Fault::GivingWay(B), 0, 30 * SECOND_MS),
+    ];
+    let ending = simulate(&setup, &Schedule(faults), 0);
+
+    assert_eq!(ending.record.state(), TaskState::Done);
+    assert_eq!(timeline(&ending, Stage::Placed).len(), 2);
+}
+
+#[test]
 fn failure_of_a_second_run_does_not_end_a_first_one_that_may_come_back() {
     let setup = Setup {
         broken: Some(B),
