@@ -4,6 +4,8 @@ use borsh::{BorshDeserialize, BorshSerialize};
 use mesh30k_ledger::types::AgentClass;
 use serde::{Deserialize, Serialize};
 
+use crate::varint;
+
 /// The worst score. The best score is 0.
 pub const SCORE_MAX: u16 = 1_000;
 /// The impedance at which a machine scores 500 (half a second), in microseconds.
@@ -32,11 +34,14 @@ const FULL_FROM_MS: u32 = 1_000;
 )]
 pub struct QueueLoad {
     /// Number of jobs or calls that run.
+    #[borsh(serialize_with = "varint::write", deserialize_with = "varint::read")]
     pub running: u32,
     /// Number of jobs or calls that wait on the host. More may wait on their requesters.
+    #[borsh(serialize_with = "varint::write", deserialize_with = "varint::read")]
     pub queued: u32,
     /// The waiting time, in milliseconds: how long the oldest queued job has waited, or how long no
     /// slot has been free, if that is longer.
+    #[borsh(serialize_with = "varint::write", deserialize_with = "varint::read")]
     pub wait_ms: u32,
 }
 
@@ -56,15 +61,20 @@ pub struct QueueLoad {
 )]
 pub struct Impedance {
     /// Median one-way network delay.
+    #[borsh(serialize_with = "varint::write", deserialize_with = "varint::read")]
     pub one_way_p50_us: u64,
     /// 95th percentile of the one-way network delay.
+    #[borsh(serialize_with = "varint::write", deserialize_with = "varint::read")]
     pub one_way_p95_us: u64,
+    #[borsh(serialize_with = "varint::write", deserialize_with = "varint::read")]
     pub processing_p50_us: u64,
     /// 95th percentile of the processing time.
+    #[borsh(serialize_with = "varint::write", deserialize_with = "varint::read")]
     pub processing_p95_us: u64,
     pub load: QueueLoad,
     /// 95th percentile of a subscriber's time to prepare for an event, or 0. It is no part of the
     /// impedance.
+    #[borsh(serialize_with = "varint::write", deserialize_with = "varint::read")]
     pub prepare_p95_us: u32,
 }
 

@@ -51,4 +51,5 @@ pub mod sli;
 #[doc(hidden)]
 pub mod test_support;
 pub mod tuning;
+mod varint;
 pub mod work;

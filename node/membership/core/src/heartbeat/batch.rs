@@ -15,6 +15,7 @@ use serde::{Deserialize, Serialize};
 use super::MAX_LIVE_BATCHES;
 use crate::agent_state::{AgentState, EnergySource};
 use crate::impedance::Impedance;
+use crate::varint;
 use crate::work::WorkTotals;
 
 /// Maximum number of reports in a batch, equal to the maximum number of agents per host.
@@ -41,6 +42,7 @@ pub struct AgentReport {
     pub reliability_ppm: Option<u32>,
     /// Drift of the agent's impedance, in ppm. This is the 95th percentile of the impedance's
     /// relative changes, and may exceed one million.
+    #[borsh(serialize_with = "varint::write", deserialize_with = "varint::read")]
     pub drift_ppm: u32,
     /// The agent's state according to its host: active, offline, quarantined or frozen.
     pub state: AgentState,
@@ -49,6 +51,7 @@ pub struct AgentReport {
     /// The agent's energy source.
     pub energy: EnergySource,
     /// Price per unit of work.
+    #[borsh(serialize_with = "varint::write", deserialize_with = "varint::read")]
     pub price_uftns: u64,
     /// The name of an attached agent, chosen by its owner.
     pub name: Option<AgentName>,

@@ -12,6 +12,7 @@ use super::{Capabilities, LogSketch, NameFilter, Record};
 use crate::agent_state::AgentState;
 use crate::conflict::ConflictCounts;
 use crate::fencing::FencingToken;
+use crate::varint;
 
 /// The agent with the minimum or maximum value of a metric.
 #[derive(
@@ -30,6 +31,7 @@ use crate::fencing::FencingToken;
 )]
 pub struct Extreme {
     /// The agent's value of the metric.
+    #[borsh(serialize_with = "varint::write", deserialize_with = "varint::read")]
     pub value: u64,
     pub agent: AgentId,
 }
@@ -40,23 +42,32 @@ pub struct Extreme {
 )]
 pub struct Summary {
     /// Number of agents registered on the ledger, without the detached ones.
+    #[borsh(serialize_with = "varint::write", deserialize_with = "varint::read")]
     pub agents: u32,
     /// Number of active agents.
+    #[borsh(serialize_with = "varint::write", deserialize_with = "varint::read")]
     pub active: u32,
     /// Number of degraded (too slow) agents.
+    #[borsh(serialize_with = "varint::write", deserialize_with = "varint::read")]
     pub degraded: u32,
     /// Number of agents that have left, timed out or never reported.
+    #[borsh(serialize_with = "varint::write", deserialize_with = "varint::read")]
     pub offline: u32,
     /// Number of quarantined agents.
+    #[borsh(serialize_with = "varint::write", deserialize_with = "varint::read")]
     pub quarantined: u32,
     /// Number of frozen agents.
+    #[borsh(serialize_with = "varint::write", deserialize_with = "varint::read")]
     pub frozen: u32,
     /// Number of online people (class F). They are excluded from the scores and delays below.
+    #[borsh(serialize_with = "varint::write", deserialize_with = "varint::read")]
     pub humans: u32,
     /// Number of online machines (agents other than people). The scores and delays below cover only
     /// these agents.
+    #[borsh(serialize_with = "varint::write", deserialize_with = "varint::read")]
     pub machines: u32,
     /// Sum of the machines' scores.
+    #[borsh(serialize_with = "varint::write", deserialize_with = "varint::read")]
     pub score_sum: u64,
     /// The machines' impedances, in microseconds.
     pub z_us: LogSketch,
