@@ -2,6 +2,8 @@
 
 use std::fs;
 
+use mesh30k_api::jobs::JobState;
+use mesh30k_api::routes;
 use mesh30k_ledger::features::governance::ProposalStatus;
 use mesh30k_ledger::types::{ProposalId, Uftns};
 use mesh30k_testnet::ports::Ports;
@@ -97,6 +99,58 @@ fn founder_alone_attests_signals_and_decides() {
             other => Err(format!("{other:?}")),
         },
     );
+}
+
+/// Queues an ordinary job and then one for disaster response on the founder's only core. Returns
+/// whether the second one starts first.
+fn urgent_job_overtakes(network: &Launched) -> bool {
+    let founder = &network.founder.client;
+    let newcomer = &network.newcomer.shell;
+    let tasks_in = |state| -> Vec<String> {
+        let jobs = founder.call(routes::JOBS).unwrap().jobs;
+        let selected = jobs.iter().filter(|job| job.state == state);
+        selected.map(|job| job.task.unwrap().to_string()).collect()
+    };
+    let submit = |purpose, state| {
+        let options = format!("--host 1 --verify never --purpose {purpose} --detach");
+        let id = newcomer.run_ok(&format!("run builtin:toolbox {options} -- spin 1000000"));
+        let id = id.trim().to_owned();
+        wait_until("the host lists the job", OUTCOME_TIMEOUT, || {
+            let tasks = tasks_in(state);
+            let found = tasks.iter().find(|task| **task == id);
+            found.cloned().ok_or(format!("{tasks:?}"))
+        })
+    };
+
+    let first = submit("general-research", JobState::Running);
+    let ordinary = submit("general-research", JobState::Queued);
+    let urgent = submit("disaster-response", JobState::Queued);
+    newcomer.run_ok(&format!("task cancel {first}"));
+    let next = wait_until("the next job starts", OUTCOME_TIMEOUT, || {
+        let running = tasks_in(JobState::Running);
+        let next = running.iter().find(|task| **task != first);
+        next.cloned().ok_or(format!("{running:?}"))
+    });
+
+    for task in [&ordinary, &urgent] {
+        newcomer.run_ok(&format!("task cancel {task}"));
+    }
+    next == urgent
+}
+
+#[test]
+fn purpose_counts_only_once_it_is_attested() {
+    // A paid job would leave its core whenever it reaches its price limit.
+    let network = launch("--set resources.cores=1 --set tasks.price_percent=0");
+    let founder = &network.founder.shell;
+    let newcomer = &network.newcomer.shell;
+    founder.run_ok("gov carbon signal BD flood");
+    assert!(!urgent_job_overtakes(&network));
+
+    newcomer.run_ok("market carbon declare purpose disaster-response");
+    prints(founder, "status", "declares purpose");
+    founder.run_ok("gov carbon attest node:2 purpose disaster-response");
+    assert!(urgent_job_overtakes(&network));
 }
 
 /// Adds `base`, and `tuned` with `options`. Returns the hub and the id of `tuned`.
