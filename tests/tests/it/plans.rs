@@ -215,8 +215,10 @@ fn name_means_one_folder(ana: &Member) {
     let command = preview.split('`').find(|it| it.contains("blob get"));
     sh(ana, &format!("{} | cmp - A/in.txt", command.unwrap()));
 
-    let refusal = exits(ana, 2, "mesh30k plan apply big");
-    assert!(refusal.contains("several folders"), "{refusal}");
+    for command in ["apply", "cancel"] {
+        let refusal = exits(ana, 2, &format!("mesh30k plan {command} big"));
+        assert!(refusal.contains("several folders"), "{refusal}");
+    }
     sh(
         ana,
         "(cd A; mesh30k plan apply big) && cmp A/in.txt A/out.txt && test ! -e B/out.txt",

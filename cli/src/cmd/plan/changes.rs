@@ -1,8 +1,5 @@
 //! `plan apply` and `plan undo`, and the preview of a trial.
 
-use std::collections::BTreeSet;
-use std::env;
-
 use anyhow::{Result, bail};
 use mesh30k_api::routes;
 use mesh30k_client::ApiClient;
@@ -13,14 +10,14 @@ use super::page::Page;
 use super::plan_file::SNAPSHOT_TIMEOUT;
 use super::report;
 use super::select::Selection;
-use crate::exit::{ExitCode, ProgramExit, UsageError};
+use crate::exit::{ExitCode, ProgramExit};
 use crate::render::Output;
 use crate::session::Session;
 use crate::units::price;
 
 pub(super) fn apply(session: &Session, target: &str) -> Result<Output> {
     let client = session.home_node()?;
-    let runs = runs_in_one_folder(&client, target)?;
+    let runs = Selection::find(&client, Some(target))?.runs;
     let id = latest(&runs, target, |run| run.is_trial)?.id;
     let update = client.call_within(routes::APPLY_RUN.at(&id), SNAPSHOT_TIMEOUT)?;
 
@@ -37,7 +34,7 @@ pub(super) fn apply(session: &Session, target: &str) -> Result<Output> {
 
 pub(super) fn undo(session: &Session, target: &str) -> Result<Output> {
     let client = session.home_node()?;
-    let runs = runs_in_one_folder(&client, target)?;
+    let runs = Selection::find(&client, Some(target))?.runs;
     let id = latest(&runs, target, |run| run.files != FileState::Held)?.id;
     let update = client.call_within(routes::UNDO_RUN.at(&id), SNAPSHOT_TIMEOUT)?;
 
@@ -81,39 +78,6 @@ fn has_changes(client: &ApiClient, run: &RunRow) -> bool {
             !detail.is_ok_and(|detail| detail.written.is_empty())
         }
     }
-}
-
-/// Returns the runs that `target` means, newest first. A name means the plan in the current
-/// directory, if there is one. Fails if the runs are in several folders.
-fn runs_in_one_folder(client: &ApiClient, target: &str) -> Result<Vec<RunRow>> {
-    let Selection { plans, mut runs } = Selection::find(client, Some(target))?;
-    // The folder of an evicted plan is unknown, so its hash stands for it.
-    let folder = |run: &RunRow| {
-        let plan = plans.iter().find(|plan| plan.hash == run.plan);
-        plan.map(|plan| &plan.folder).ok_or(run.plan)
-    };
-    if let Ok(here) = env::current_dir()
-        && plans.iter().any(|plan| plan.folder == here)
-    {
-        runs.retain(|run| folder(run) == Ok(&here));
-    }
-
-    let mut folders = BTreeSet::new();
-    let mut choices = Vec::new();
-    for run in runs.iter().filter(|run| folders.insert(folder(run))) {
-        choices.push(match folder(run) {
-            Ok(path) => format!("{} in {}", run.id.short(), path.display()),
-            Err(_) => run.id.short(),
-        });
-    }
-    if choices.len() > 1 {
-        bail!(UsageError(format!(
-            "`{target}` has run in several folders; give the plan's file, or a run's id. The \
-             latest runs are: {}",
-            choices.join(", ")
-        )));
-    }
-    Ok(runs)
 }
 
 /// Returns the latest run that `is_suitable`, or else the latest run, which the node refuses with a

@@ -1,5 +1,7 @@
 //! Finds the stored plans and the runs that a command's argument means.
 
+use std::collections::BTreeSet;
+use std::env;
 use std::path::Path;
 use std::thread;
 use std::time::Duration;
@@ -77,7 +79,7 @@ impl Selection {
             _ if is_name => {
                 self.plans.retain(|plan| plan.name == target);
                 self.runs.retain(|run| run.name == target);
-                Ok(self)
+                self.in_one_folder(target)
             }
             [] => Err(UsageError(format!(
                 "`{target}` is not a file, a plan or a run; see `mesh30k plan list`"
@@ -89,6 +91,34 @@ impl Selection {
             ))
             .into()),
         }
+    }
+
+    /// Keeps the plans of the current directory, if it has any. Fails if `name` still means plans
+    /// in several folders.
+    fn in_one_folder(self, name: &str) -> Result<Self> {
+        if let Ok(here) = env::current_dir()
+            && self.plans.iter().any(|plan| plan.folder == here)
+        {
+            return Ok(self.of_plans(|plan| plan.folder == here));
+        }
+
+        let folders = self.plans.iter().map(|plan| plan.folder.display());
+        let mut places: BTreeSet<String> = folders.map(|folder| folder.to_string()).collect();
+        // The folder of an evicted plan is unknown, so its hash stands for it.
+        for run in &self.runs {
+            if self.plans.iter().all(|plan| plan.hash != run.plan) {
+                places.insert(format!("that of plan {}", abbreviated(&run.plan)));
+            }
+        }
+
+        if places.len() > 1 {
+            bail!(UsageError(format!(
+                "`{name}` names plans in several folders: {}; give the plan's file, or an id from \
+                 `mesh30k plan list`",
+                Vec::from_iter(places).join(", ")
+            )));
+        }
+        Ok(self)
     }
 
     fn of_plans(mut self, is_wanted: impl Fn(&PlanRow) -> bool) -> Self {
