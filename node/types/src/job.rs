@@ -145,6 +145,12 @@ pub enum JobError {
          {TEMP_DIR}"
     )]
     MountPath(String),
+    #[error(
+        "the working directory cannot be {0:?}: use an absolute path below /, of at most {max} \
+         bytes, without `.`, `..` or backslashes",
+        max = crate::blob::PATH_BYTES_MAX
+    )]
+    WorkingDir(String),
     #[error("the command is empty; name a program after `--`")]
     NoCommand,
     #[error("--{0} is 0; give a larger value, or omit the option")]

@@ -5,6 +5,7 @@
 
 use std::collections::BTreeMap;
 use std::fmt;
+use std::path::Path;
 
 use borsh::{BorshDeserialize, BorshSerialize};
 use mesh30k_ledger::codec::encode;
@@ -12,7 +13,7 @@ use mesh30k_ledger::types::Hash;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use crate::blob::BlobRef;
+use crate::blob::{BlobRef, check_path};
 use crate::checkpoint::CheckpointPolicy;
 use crate::connectivity::Connectivity;
 use crate::host_dir::HostDir;
@@ -29,6 +30,8 @@ const LAYER_LISTING_BYTES_MAX: u64 = 64 * LAYERS_MAX as u64;
 pub const OUT_DIR: &str = "out";
 /// Maximum length of a platform's name, in bytes.
 const PLATFORM_BYTES_MAX: usize = 32;
+/// Maximum length of a file's name on Linux, in bytes.
+const NAME_BYTES_MAX: usize = 255;
 
 /// One run of a native program in a fresh working directory.
 #[derive(Clone, PartialEq, Eq, BorshSerialize, BorshDeserialize)]
@@ -41,6 +44,9 @@ pub struct NativeJob {
     /// The input files. The path `/` is the working directory, so the program finds the mount
     /// `/data` at `data`.
     pub mounts: Vec<Mount>,
+    /// The absolute path at which the job wants to see its working directory. A host that cannot
+    /// grant it uses another one, and says so on stderr.
+    pub working_dir: Option<String>,
     /// The host's data sets that the program may read.
     pub data: Vec<HostDir>,
     /// The person's caches on the host that the program may change.
@@ -204,7 +210,7 @@ impl Environment {
 /// What a host must have in order to run the parts of a native task.
 #[derive(Clone, Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize)]
 pub struct Requirements {
-    /// The first word of the command line.
+    /// The first word of the command line. A path in the working directory is relative.
     pub command: String,
     pub data: Vec<HostDir>,
     pub environment: Option<Environment>,
@@ -223,6 +229,7 @@ impl fmt::Debug for NativeJob {
             .field("env", &self.env.keys())
             .field("stdin", &self.stdin)
             .field("mounts", &self.mounts)
+            .field("working_dir", &self.working_dir)
             .field("checkpoint", &self.checkpoint)
             .field("outputs", &self.outputs)
             .field("data", &self.data)
@@ -255,8 +262,17 @@ impl NativeJob {
 
     /// Returns what a host must have in order to run this job.
     pub fn requirements(&self) -> Requirements {
+        let command = self.args.first().map_or("", String::as_str);
+        let own_file = self
+            .working_dir
+            .as_ref()
+            .and_then(|dir| Path::new(command).strip_prefix(dir).ok());
+
         Requirements {
-            command: self.args.first().cloned().unwrap_or_default(),
+            command: own_file.map_or_else(
+                || command.to_owned(),
+                |path| format!("./{}", path.display()),
+            ),
             data: self.data.clone(),
             environment: self.environment.clone(),
             resources: self.resources,
@@ -268,12 +284,30 @@ impl NativeJob {
 
     /// Checks everything that can be checked without reading the job's files.
     pub fn check(&self) -> Result<(), JobError> {
+        self.working_dir
+            .as_deref()
+            .map_or(Ok(()), check_working_dir)?;
         self.requirements().check()?;
         HostDir::check_all(&self.data.iter().chain(&self.caches).collect::<Vec<_>>())?;
         self.checkpoint
             .as_ref()
             .map_or(Ok(()), CheckpointPolicy::check)?;
         check_invocation(encode(self).len(), &self.args, &self.env, &self.mounts)
+    }
+}
+
+/// Checks that `path` is absolute and normal, and is not the root directory.
+///
+/// # Errors
+/// Returns [`JobError::WorkingDir`] otherwise, or if the path is too long.
+pub fn check_working_dir(path: &str) -> Result<(), JobError> {
+    let is_valid = path.strip_prefix('/').is_some_and(|names| {
+        check_path(names).is_ok() && names.split('/').all(|name| name.len() <= NAME_BYTES_MAX)
+    });
+    if is_valid {
+        Ok(())
+    } else {
+        Err(JobError::WorkingDir(path.chars().take(100).collect()))
     }
 }
 

@@ -64,12 +64,15 @@ pub(super) fn check(client: &ApiClient, spec: &mut TaskSpec) -> Result<()> {
         return Ok(());
     }
     // Hosts check the command themselves.
-    let paths = absolute_paths(
+    let mut paths = absolute_paths(
         args()
             .skip(1)
             .chain(program.env.values())
             .map(String::as_str),
     );
+    if let Some(dir) = &program.working_dir {
+        paths.retain(|path| !Path::new(path).starts_with(dir));
+    }
     if paths.is_empty() {
         return Ok(());
     }

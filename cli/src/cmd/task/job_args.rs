@@ -35,8 +35,8 @@ pub(super) struct JobArgs {
     /// Run a native job in a copy of the current directory, with the files that git tracks or would
     /// add.
     ///
-    /// Ignored files and secrets stay on this machine, and a warning names them; --mount sends
-    /// them.
+    /// The copy has the same absolute path, which the hosts learn. Ignored files and secrets stay
+    /// on this machine, and a warning names them; --mount sends them.
     #[arg(long, help_heading = "Input")]
     pub(super) project: bool,
     /// Give every part this local directory or file; can be repeated.
@@ -199,6 +199,7 @@ impl JobArgs {
                 } else {
                     Outputs::Changes
                 };
+                program.working_dir = mounts.working_dir();
                 program.data.clone_from(&self.data);
                 program.caches.clone_from(&self.cache);
                 program.needs_network = self.allow_network;

@@ -18,6 +18,7 @@ use mesh30k_client::ApiClient;
 use mesh30k_client::blobs::{Directory, LocalEntry, LocalTree, Selection};
 use mesh30k_types::blob::{TimedEntry, Tree, check_path};
 use mesh30k_types::job::{MOUNTS_MAX, Mount};
+use mesh30k_types::native::check_working_dir;
 
 use self::omissions::{Omissions, Reason};
 pub(super) use self::part_files::{PartFiles, Search};
@@ -116,8 +117,8 @@ fn is_below(path: &str, dir: &str) -> bool {
 pub(super) struct Mounts {
     layers: Vec<(String, LocalTree)>,
     omitted: Omissions,
-    /// In a project, `out` is an ordinary name.
-    is_project: bool,
+    /// The canonical directory of `--project`. In a project, `out` is an ordinary name.
+    project: Option<PathBuf>,
 }
 
 /// What a word of a command refers to on this machine.
@@ -192,8 +193,34 @@ impl Mounts {
         Ok(Self {
             layers,
             omitted,
-            is_project,
+            project: project.map(Path::to_owned),
         })
+    }
+
+    const fn is_project(&self) -> bool {
+        self.project.is_some()
+    }
+
+    /// Returns the path at which the job should see a project. Warns if a job cannot have that path.
+    pub(super) fn working_dir(&self) -> Option<String> {
+        let root = self.project.as_ref()?;
+        let path = root.to_str().filter(|path| check_working_dir(path).is_ok());
+        if path.is_none() {
+            note(format_args!(
+                "warning: a job's working directory cannot be {root:?}, so only relative paths \
+                 mean the same there as on your machine"
+            ));
+        }
+        path.map(str::to_owned)
+    }
+
+    /// Makes an absolute path in the project relative, because both name the same file in the job.
+    fn within_project(&self, path: String) -> String {
+        let inner = self
+            .project
+            .as_ref()
+            .and_then(|root| Path::new(&path).strip_prefix(root).ok()?.to_str());
+        inner.map(str::to_owned).unwrap_or(path)
     }
 
     /// Creates the canonical directory of `--out` in a native job, if the job's script or its
@@ -264,21 +291,21 @@ impl Mounts {
                 let words = arg.split(ends_word);
                 let paths = words
                     .filter(|word| word.contains(['.', '/']))
-                    .filter_map(constant_path);
-                unsent.extend(
-                    paths.filter(|path| {
-                        reference(path, current, &mounted, self.is_project).is_some()
-                    }),
-                );
+                    .filter_map(constant_path)
+                    .map(|path| self.within_project(path));
+                unsent.extend(paths.filter(|path| {
+                    reference(path, current, &mounted, self.is_project()).is_some()
+                }));
             }
             for path in [arg, option_value(arg)]
                 .into_iter()
                 .filter_map(constant_path)
+                .map(|path| self.within_project(path))
             {
                 if kind == Kind::Wasm && is_in_sandbox(&path, &mounted) {
                     continue;
                 }
-                match reference(&path, current, &mounted, self.is_project) {
+                match reference(&path, current, &mounted, self.is_project()) {
                     Some(Reference::File(name)) => {
                         drop(named.insert(name, LocalEntry::File(current.join(path))))
                     }
@@ -633,6 +660,13 @@ mod tests {
             Kind::Native,
             &["cat", "latest/a.csv", "alias"].map(String::from),
             &current,
+        );
+        let absolute = ["cat".into(), current.join("run.sh"), current.clone()];
+        let absolute = absolute.map(|path: PathBuf| path.display().to_string());
+        assert!(
+            mounts
+                .add_named(Kind::Native, &absolute, &current)
+                .is_empty()
         );
         let sent = [
             ".gitignore",

@@ -35,6 +35,7 @@ pub(super) fn program(arguments: &Fields, env: BTreeMap<String, String>) -> Nati
             .collect(),
         env,
         mounts: Vec::new(),
+        working_dir: None,
         outputs: Outputs::OutDir,
         connectivity: Connectivity::default(),
         data: Vec::new(),

@@ -89,6 +89,10 @@ pub struct NativeProgram {
     pub env: BTreeMap<String, String>,
     #[serde(default)]
     pub mounts: Vec<Mount>,
+    /// The absolute path at which the parts see their working directory. Every host learns it. One
+    /// that cannot grant it uses another path, and says so on stderr.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub working_dir: Option<String>,
     #[serde(default)]
     pub outputs: Outputs,
     /// Read-only data sets. Parts go only to hosts that offer all of them.
@@ -683,6 +687,7 @@ impl NativeProgram {
             env: self.env.clone(),
             stdin: part.stdin,
             mounts: [self.mounts.as_slice(), &part.mounts].concat(),
+            working_dir: self.working_dir.clone(),
             outputs: self.outputs,
             data: self.data.clone(),
             caches: self.caches.clone(),

@@ -220,6 +220,8 @@ pub(crate) struct Launch {
     pub(crate) links: Vec<HostLink>,
     /// The working directory, if it is not the one in `dir`.
     pub(crate) work_dir: Option<HostPath>,
+    /// The path at which the job asks to see the working directory in `dir`.
+    pub(crate) wanted_dir: Option<String>,
     pub(crate) args: Vec<String>,
     pub(crate) env: BTreeMap<String, String>,
     pub(crate) stdin: Option<HostPath>,
@@ -304,6 +306,7 @@ impl Launch {
             && self.connectivity.is_none()
             && first.connectivity.is_none()
             && self.confinement == first.confinement
+            && self.wanted_dir == first.wanted_dir
             && self.outputs == first.outputs
             && self.access == first.access
             && self.links == first.links

@@ -435,6 +435,7 @@ impl Runner {
         }
         launch.task = Some(run.task);
         launch.mounts = run.job.mounts;
+        launch.wanted_dir = run.job.working_dir;
         launch.outputs = run.job.outputs;
         launch.args = run.job.args;
         launch.is_held = run.hold.is_some();
@@ -575,6 +576,7 @@ impl Runner {
             output: HostPath(dir.with_extension("output")),
             dir: HostPath(dir),
             work_dir: None,
+            wanted_dir: None,
             args: Vec::new(),
             env: env
                 .map(|(name, value)| (name.to_owned(), value.to_owned()))

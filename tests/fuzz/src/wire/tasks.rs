@@ -97,6 +97,7 @@ pub fn samples() -> Vec<(&'static str, Vec<u8>)> {
         env: job.env.clone(),
         stdin: blob,
         mounts: job.mounts.clone(),
+        working_dir: None,
         outputs: Outputs::OutDir,
         data: HostDir::parse("images", None).into_iter().collect(),
         caches: HostDir::parse("hf:~/.cache", None).into_iter().collect(),

@@ -75,7 +75,7 @@ impl Search<'_> {
             for (part, names) in parts.iter().zip(&mut own.names) {
                 // An empty value stands for an optional file. `data/{x}` must not send all of
                 // `data/` then.
-                let path = word.expand(&part.values);
+                let path = mounts.within_project(word.expand(&part.values));
                 if word
                     .placeholders()
                     .any(|used| part.values.get(used).is_empty())
@@ -106,7 +106,7 @@ impl Search<'_> {
                 unmatched_dirs.extend(
                     word.prefix()
                         .rsplit_once('/')
-                        .map(|(dir, _)| dir.to_owned())
+                        .map(|(dir, _)| mounts.within_project(dir.to_owned()))
                         .filter(|_| {
                             parts.is_empty()
                                 || missing.iter().any(|(_, path)| !path.contains(ends_word))
@@ -126,7 +126,7 @@ impl Search<'_> {
                 count(missing.len(), "part")
             );
             // The others may be the results of an earlier run.
-            if !mounts.is_project
+            if !mounts.is_project()
                 && !self
                     .selection
                     .excluded
@@ -139,7 +139,7 @@ impl Search<'_> {
         }
         // A pattern such as `reads/{sample}_*.fq` names no file, but needs its directory.
         let is_unsent =
-            |dir: &&String| reference(dir, self.current, &mounted, mounts.is_project).is_some();
+            |dir: &&String| reference(dir, self.current, &mounted, mounts.is_project()).is_some();
         let dirs = unmatched_dirs
             .iter()
             .filter(|_| !self.has_dependencies)
@@ -175,14 +175,14 @@ impl Search<'_> {
         let Ok(target) = local.canonicalize() else {
             return Ok(Found::Nothing);
         };
-        let otherwise = match reference(path, self.current, mounted, mounts.is_project) {
+        let otherwise = match reference(path, self.current, mounted, mounts.is_project()) {
             Some(Reference::File(name)) => {
                 files.insert(name.clone(), LocalEntry::File(local));
                 return Ok(Found::Own(name));
             }
             Some(Reference::Unsent) => Found::Unsent,
             // A project's directory may have ignored files.
-            None if mounts.is_project && target.is_dir() && target == local => Found::Shared,
+            None if mounts.is_project() && target.is_dir() && target == local => Found::Shared,
             None => return Ok(Found::Shared),
         };
         // `--mount` could give a directory or the target of an outer link only to all parts. A word
@@ -193,7 +193,7 @@ impl Search<'_> {
                 .any(|path| omissions::is_secret(path, self.current))
             && (target.is_file() || target.is_dir() && path.contains('/'));
         let is_input =
-            |name: &String| !name.is_empty() && (mounts.is_project || !is_below(name, OUT));
+            |name: &String| !name.is_empty() && (mounts.is_project() || !is_below(name, OUT));
         let Some(name) = relative(path).filter(|name| is_allowed && is_input(name)) else {
             return Ok(otherwise);
         };

@@ -28,8 +28,11 @@ use crate::part_dir::PartDir;
 use crate::protocol::{ImageUse, Launch};
 use crate::view::{self, STANDARD_PATH, SYSTEM_DIRS};
 
+/// Every job finds its working directory here, even if it starts at another path.
 pub(super) const WORK_DIR: &str = "/job";
 pub(super) const TEMP_DIR: &str = "/tmp";
+/// These show one directory. Neither is a link, so a working directory below them keeps its path.
+pub(super) const TEMP_DIRS: [&str; 2] = [TEMP_DIR, "/var/tmp"];
 /// A job with its own user appears as `nobody`, whom `/etc/passwd` knows.
 const NOBODY: &str = "65534";
 const DEVICES: [&str; 6] = [
@@ -108,6 +111,7 @@ impl Options {
         &mut self,
         launch: &Launch,
         exposure: &Exposure,
+        work_dir: &Path,
         mut switch: Option<&mut UserSwitch>,
     ) {
         let mut source = |path: &Path| match &mut switch {
@@ -115,8 +119,9 @@ impl Options {
             _ => path.to_owned(),
         };
         let dir = PartDir(source(&launch.dir));
-        self.add("--bind", &[&dir.temp(), &TEMP_DIR]);
-        self.add("--symlink", &[&TEMP_DIR, &"/var/tmp"]);
+        for temp_dir in TEMP_DIRS {
+            self.add("--bind", &[&dir.temp(), &temp_dir]);
+        }
         // To create `/dev` itself, `bwrap` would nest two user namespaces, and init could not mount
         // in the job's own.
         self.add("--tmpfs", &[&"/dev"]);
@@ -159,6 +164,7 @@ impl Options {
         }
         self.add("--proc", &[&"/proc"]);
         self.add("--bind", &[&dir.work(), &WORK_DIR]);
+        self.add("--dir", &[&work_dir]);
         // A writable tmpfs would hold memory that we do not measure.
         for path in in_memory {
             self.add("--remount-ro", &[&path]);
@@ -168,7 +174,7 @@ impl Options {
 
 impl Bubblewrap {
     /// Starts `bwrap`, and waits until it has built the namespaces.
-    pub(super) fn start(launch: &Launch, exposure: &Exposure) -> io::Result<Self> {
+    pub(super) fn start(launch: &Launch, exposure: &Exposure, work_dir: &Path) -> io::Result<Self> {
         let mut switch = UserSwitch::of(launch);
         let mut options = Options::default();
         for flag in [
@@ -187,7 +193,7 @@ impl Bubblewrap {
             options.add("--uid", &[&NOBODY]);
             options.add("--gid", &[&NOBODY]);
         }
-        options.add_mounts(launch, exposure, switch.as_mut());
+        options.add_mounts(launch, exposure, work_dir, switch.as_mut());
         if !launch.connectivity.is_none() {
             options.add_names(launch, switch.is_some())?;
         }
@@ -237,7 +243,7 @@ impl Bubblewrap {
 
     /// Runs in the helper's child. Enters the namespaces, and returns in the first process of a new
     /// PID namespace.
-    pub(super) fn enter(&self, launch: &Launch) -> io::Result<()> {
+    pub(super) fn enter(&self, launch: &Launch, work_dir: &Path) -> io::Result<()> {
         UserSwitch::of(launch)
             .iter()
             .try_for_each(UserSwitch::change_user)?;
@@ -262,8 +268,11 @@ impl Bubblewrap {
             sys::exit(0);
         }
         mount_kernel_files(!launch.access.devices.is_empty())?;
+        if work_dir != Path::new(WORK_DIR) {
+            sys::bind(Path::new(WORK_DIR), work_dir)?;
+        }
         if let Some(ImageUse::Run { drivers, .. }) = &launch.image {
-            image::change_root(launch, drivers)?;
+            image::change_root(launch, drivers, work_dir)?;
         }
         sys::drop_bounding_set()?;
         disable_capabilities()

@@ -37,9 +37,9 @@ use super::bubblewrap::{self, Bubblewrap};
 use super::exposure::Exposure;
 use super::seccomp::Filter;
 use super::sys::{self, Children, Words};
+use super::workspace::Workspace;
 use super::{channel, cpu, image, landlock, processes, shell};
 use crate::enforcement::Confinement;
-use crate::part_dir::PartDir;
 use crate::portal;
 use crate::protocol::{HostPath, ImageUse, Launch, frame};
 
@@ -132,7 +132,7 @@ pub(super) struct Totals {
 pub(super) struct Setup<'a> {
     /// The first part of the sandbox.
     pub(super) launch: &'a Launch,
-    pub(super) dir: &'a PartDir,
+    pub(super) workspace: &'a Workspace,
     pub(super) exposure: &'a Exposure,
     pub(super) bubblewrap: Option<&'a Bubblewrap>,
     /// The file through which it enters its cgroup.
@@ -229,8 +229,8 @@ fn confine(setup: &Setup<'_>, link: &Link) -> io::Result<Option<RulesetCreated>>
     cpu::lower_priority(launch)?;
 
     let ruleset = if let Some(bubblewrap) = setup.bubblewrap {
-        let mut ruleset = landlock::data_set_ruleset(launch, setup.dir)?;
-        bubblewrap.enter(launch)?;
+        let mut ruleset = landlock::data_set_ruleset(launch, &setup.workspace.dir)?;
+        bubblewrap.enter(launch, &setup.workspace.seen_as)?;
         if let Some(ruleset) = &mut ruleset {
             landlock::allow_all_but_data_sets(ruleset)?;
         }
@@ -238,7 +238,7 @@ fn confine(setup: &Setup<'_>, link: &Link) -> io::Result<Option<RulesetCreated>>
     } else {
         process::set_child_subreaper(Some(process::getpid()))?;
         (launch.confinement == Confinement::Landlock)
-            .then(|| landlock::ruleset(launch, setup.dir, setup.exposure))
+            .then(|| landlock::ruleset(launch, &setup.workspace.dir, setup.exposure))
             .transpose()?
     };
 

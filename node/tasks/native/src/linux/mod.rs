@@ -4,6 +4,7 @@
 //! A sandbox consists of a [`workspace`] and an [`init`] process, which the helper controls through
 //! [`spawn`]. The [`supervisor`] watches a running part, and [`archive`] collects its output.
 //! [`exposure`] decides which paths it sees, and [`bubblewrap`] or [`landlock`] enforces that.
+//! [`working_dir`] decides where it sees its own files.
 //! [`seccomp`] denies system calls, or passes them to the [`broker`] if the decision depends on a
 //! path or an address. [`image`] unpacks container images, and runs jobs in them.
 //!
@@ -43,6 +44,7 @@ mod spawn;
 mod supervisor;
 mod sys;
 mod user;
+mod working_dir;
 mod workspace;
 
 use std::fmt;

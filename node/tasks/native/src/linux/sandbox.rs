@@ -17,6 +17,7 @@ use mesh30k_types::failure::Failure;
 use mesh30k_types::output::{Exit, LogStream};
 use rustix::process::{Rlimit, getpid};
 
+use super::bubblewrap::WORK_DIR;
 use super::channel::Channel;
 use super::checkpoint::Checkpointer;
 use super::disk::{self, Level, Ranking};
@@ -26,7 +27,8 @@ use super::log::Log;
 use super::spawn::{Init, NotFound};
 use super::supervisor::{self, Ending, Files};
 use super::workspace::Workspace;
-use super::{archive, caches, cpu, hold, image, processes, user};
+use super::{archive, caches, cpu, hold, image, processes, user, working_dir};
+use crate::enforcement::Confinement;
 use crate::protocol::{self, ImageUse, Launch, NativeExecution};
 
 /// A shell exits with this code if it cannot find a command.
@@ -56,6 +58,8 @@ pub(super) struct Sandbox {
     ranking: Ranking,
     /// Whether the last program ended by itself, within its limits.
     has_ended_normally: bool,
+    /// A warning that the next part prints. It concerns all parts, so they need not repeat it.
+    warning: Option<String>,
 }
 
 impl Sandbox {
@@ -68,6 +72,7 @@ impl Sandbox {
             init: None,
             ranking,
             has_ended_normally: false,
+            warning: None,
         })
     }
 
@@ -91,9 +96,18 @@ impl Sandbox {
         }
         let init = match &mut self.init {
             Some(init) => init,
-            None => self
-                .init
-                .insert(start_init(launch, &mut self.workspace, host, channel)?),
+            None => {
+                let exposure = Exposure::of(
+                    &launch.access,
+                    launch.confinement,
+                    self.workspace.owner,
+                    &mut host.secrets,
+                )?
+                .with_data_set_links(launch);
+                self.warning = place_work_dir(launch, &exposure, &mut self.workspace);
+                let init = start_init(launch, &exposure, &mut self.workspace, host, channel)?;
+                self.init.insert(init)
+            }
         };
         let workspace = &mut self.workspace;
         workspace.fill(launch, channel)?;
@@ -111,10 +125,14 @@ impl Sandbox {
             checkpointer: checkpointer.transpose()?,
         };
         wait_until_wanted(launch, channel)?;
+        if let Some(warning) = self.warning.take() {
+            let [_, stderr] = &mut logs;
+            stderr.append(format!("mesh30k: warning: {warning}\n").as_bytes())?;
+        }
 
-        let ending = match init.commands.find(launch, &workspace.dir) {
+        let ending = match init.commands.find(launch, workspace) {
             Ok(path) => {
-                let program = init.spawn(launch, &workspace.dir, &path, &logs)?;
+                let program = init.spawn(launch, workspace, &path, &logs)?;
                 let ending =
                     supervisor::supervise(launch, channel, init, program, &mut logs, files);
                 init.free_memfds();
@@ -191,23 +209,41 @@ impl Sandbox {
     }
 }
 
+/// Decides where the job sees its working directory. Returns a warning if it wants another path.
+fn place_work_dir(
+    launch: &Launch,
+    exposure: &Exposure,
+    workspace: &mut Workspace,
+) -> Option<String> {
+    if launch.confinement == Confinement::Bubblewrap {
+        workspace.seen_as = WORK_DIR.into();
+    }
+
+    let wanted = launch.wanted_dir.as_ref()?;
+    match working_dir::check(wanted.as_ref(), launch, exposure) {
+        Ok(()) => {
+            workspace.seen_as = wanted.into();
+            None
+        }
+        Err(obstacle) => Some(format!(
+            "the job's working directory is {:?} instead of {wanted:?}, because {obstacle}; only \
+             relative paths mean the same there as on your machine",
+            workspace.seen_as
+        )),
+    }
+}
+
 fn start_init(
     launch: &Launch,
+    exposure: &Exposure,
     workspace: &mut Workspace,
-    host: &mut Host,
+    host: &Host,
     channel: &mut Channel,
 ) -> Result<Init, Failure> {
     processes::check_support()?;
     if launch.is_foreign && !launch.is_held {
         cpu::lower_session(getpid().as_raw_pid());
     }
-    let exposure = Exposure::of(
-        &launch.access,
-        launch.confinement,
-        workspace.owner,
-        &mut host.secrets,
-    )?
-    .with_data_set_links(launch);
     if let Some(id) = workspace.owner {
         for path in exposure.paths(Rule::Write) {
             // Another job may be running in a cache, so root must not walk it. Only jobs have
@@ -223,7 +259,7 @@ fn start_init(
         image::create_root(root, workspace.owner)?;
     }
     workspace.remove_mount_points()?;
-    let init = Init::start(launch, &workspace.dir, &exposure, host.descriptors, channel)?;
+    let init = Init::start(launch, workspace, exposure, host.descriptors, channel)?;
     workspace.adopt_mount_points()?;
     Ok(init)
 }

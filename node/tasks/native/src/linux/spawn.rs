@@ -31,9 +31,9 @@ use super::memory::Memfds;
 use super::processes::{self, Process};
 use super::router::Router;
 use super::seccomp::Filter;
+use super::workspace::Workspace;
 use super::{channel, image, landlock, sys};
 use crate::enforcement::Confinement;
-use crate::part_dir::PartDir;
 use crate::protocol::{HostPath, ImageUse, Launch, frame, stopped_before_start};
 use crate::view;
 
@@ -98,7 +98,7 @@ impl Init {
     /// child.
     pub(super) fn start(
         launch: &Launch,
-        dir: &PartDir,
+        workspace: &Workspace,
         exposure: &Exposure,
         descriptors: Rlimit,
         channel: &mut Channel,
@@ -122,7 +122,7 @@ impl Init {
             launch.confinement == Confinement::Landlock || (filter.is_some() && launch.has_broker);
         let is_in_namespaces = launch.confinement == Confinement::Bubblewrap;
         let bubblewrap = is_in_namespaces
-            .then(|| Bubblewrap::start(launch, exposure))
+            .then(|| Bubblewrap::start(launch, exposure, &workspace.seen_as))
             .transpose()
             .map_err(explain)?;
 
@@ -146,7 +146,7 @@ impl Init {
         let entrance = cgroup.as_ref().map(Cgroup::entrance);
         let setup = Setup {
             launch,
-            dir,
+            workspace,
             exposure,
             bubblewrap: bubblewrap.as_ref(),
             entrance,
@@ -188,14 +188,14 @@ impl Init {
             let own_dirs = exposure
                 .paths(Rule::Write)
                 .map(Path::to_owned)
-                .chain(inner_dirs(launch, dir))
+                .chain(inner_dirs(launch, workspace))
                 .collect();
             let listener = sys::receive_listener(&link.files)?;
             let access = launch.access.clone();
             Broker {
                 listener,
                 own_dirs,
-                shared_memory: dir.shared_memory(),
+                shared_memory: workspace.dir.shared_memory(),
                 access,
                 init: pid,
                 memfds: Memfds::default(),
@@ -262,7 +262,7 @@ impl Init {
     pub(super) fn spawn(
         &mut self,
         launch: &Launch,
-        dir: &PartDir,
+        workspace: &Workspace,
         path: &Path,
         logs: &[Log; 2],
     ) -> io::Result<Program> {
@@ -280,7 +280,7 @@ impl Init {
         let stdin = match &launch.image {
             // The unpacker is our own code, so it needs no copy of the blob.
             Some(ImageUse::Unpack { layer, .. }) => File::open(&**layer)?,
-            _ if launch.stdin.is_some() => File::open(dir.stdin())?,
+            _ if launch.stdin.is_some() => File::open(workspace.dir.stdin())?,
             _ => File::open("/dev/null")?,
         };
         let launcher = launch.is_held.then(UnixStream::pair).transpose()?;
@@ -288,7 +288,7 @@ impl Init {
         files.extend(logs.iter().map(Log::writer));
         files.extend(launcher.as_ref().map(|(_, theirs)| theirs.as_fd()));
         descriptors::send(&self.link.files, &files)?;
-        self.send(&Order::Spawn(command(launch, dir, path)))?;
+        self.send(&Order::Spawn(command(launch, workspace, path)))?;
         Ok(Program {
             launcher: launcher.map(|(ours, _)| ours),
             _cores: cores,
@@ -339,18 +339,29 @@ fn filter(launch: &Launch) -> io::Result<Option<Filter>> {
     })
 }
 
-/// Returns the part's working directory and its temporary directory, by the names that the job
-/// uses.
-fn inner_dirs(launch: &Launch, dir: &PartDir) -> [PathBuf; 2] {
-    match launch.confinement {
-        Confinement::Bubblewrap => [bubblewrap::WORK_DIR.into(), bubblewrap::TEMP_DIR.into()],
-        Confinement::Landlock | Confinement::Unconfined => [dir.work(), dir.temp()],
+/// Returns the part's working directory and its temporary directory, by all names that the job can
+/// use.
+fn inner_dirs(launch: &Launch, workspace: &Workspace) -> Vec<PathBuf> {
+    let mut dirs = vec![workspace.seen_as.clone()];
+    if launch.confinement == Confinement::Bubblewrap {
+        dirs.push(bubblewrap::WORK_DIR.into());
+        dirs.extend(bubblewrap::TEMP_DIRS.map(PathBuf::from));
+    } else {
+        dirs.push(workspace.dir.temp());
     }
+    dirs
 }
 
-fn command(launch: &Launch, dir: &PartDir, path: &Path) -> Command {
-    let [own_work_dir, temp_dir] = inner_dirs(launch, dir);
-    let work_dir = launch.work_dir.clone().unwrap_or(HostPath(own_work_dir));
+fn command(launch: &Launch, workspace: &Workspace, path: &Path) -> Command {
+    let temp_dir = match launch.confinement {
+        Confinement::Bubblewrap => bubblewrap::TEMP_DIR.into(),
+        Confinement::Landlock | Confinement::Unconfined => workspace.dir.temp(),
+    };
+    let work_dir = launch
+        .work_dir
+        .clone()
+        .unwrap_or_else(|| HostPath(workspace.seen_as.clone()));
+
     let mut env: BTreeMap<&str, OsString> = ["HOME", "TMPDIR"]
         .map(|name| (name, temp_dir.clone().into()))
         .into();
@@ -395,7 +406,7 @@ impl Commands {
     pub(super) fn find<'a>(
         &mut self,
         launch: &'a Launch,
-        dir: &PartDir,
+        workspace: &Workspace,
     ) -> Result<PathBuf, NotFound<'a>> {
         // A part whose command is missing must not say that it is ready.
         if launch
@@ -404,15 +415,15 @@ impl Commands {
             .take(COMMAND_PREFIX.len())
             .eq(COMMAND_PREFIX)
         {
-            self.find_word(launch, dir, COMMAND_PREFIX.len())?;
+            self.find_word(launch, workspace, COMMAND_PREFIX.len())?;
         }
-        self.find_word(launch, dir, 0)
+        self.find_word(launch, workspace, 0)
     }
 
     fn find_word<'a>(
         &mut self,
         launch: &'a Launch,
-        dir: &PartDir,
+        workspace: &Workspace,
         index: usize,
     ) -> Result<PathBuf, NotFound<'a>> {
         let name = launch.args.get(index).map_or("", String::as_str);
@@ -428,7 +439,7 @@ impl Commands {
         let work_dir = launch
             .work_dir
             .as_ref()
-            .map_or_else(|| dir.work(), |path| path.to_path_buf());
+            .map_or_else(|| workspace.dir.work(), |path| path.to_path_buf());
         let mut access = launch.access.clone();
         access.writable.push(HostPath(work_dir.clone()));
         let data_sets = launch.data_sets().map(|link| link.target.clone());
@@ -445,7 +456,7 @@ impl Commands {
             Some(ImageUse::Run { root, drivers }) => {
                 return image::View {
                     launch,
-                    dir,
+                    workspace,
                     root,
                     drivers,
                 }
@@ -455,18 +466,22 @@ impl Commands {
             Some(ImageUse::Unpack { .. }) => return Ok(PathBuf::new()),
             None => {}
         }
-        let is_visible = |path: &&PathBuf| {
-            view::resolve(launch.confinement, &access, &work_dir.join(path)).is_some()
-        };
+        let on_host =
+            |path: &Path| work_dir.join(path.strip_prefix(&workspace.seen_as).unwrap_or(path));
+        let is_visible =
+            |path: &&PathBuf| view::resolve(launch.confinement, &access, &on_host(path)).is_some();
         let executable = candidates
             .iter()
-            .filter(|path| view::is_executable(&work_dir.join(path)))
+            .filter(|path| view::is_executable(&on_host(path)))
             .find(is_visible);
         let path = executable
             .or_else(|| candidates.iter().find(is_visible))
             .ok_or(NotFound(name))?;
         // The inputs may differ for the next part.
-        if candidates.iter().all(|path| path.is_absolute()) {
+        if candidates
+            .iter()
+            .all(|path| !on_host(path).starts_with(&work_dir))
+        {
             self.0.insert(key, path.clone());
         }
         Ok(path.clone())

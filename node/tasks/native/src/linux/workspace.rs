@@ -61,6 +61,8 @@ const TOUCH: Timestamps = Timestamps {
 
 pub(super) struct Workspace {
     pub(super) dir: PartDir,
+    /// The path at which the job sees its working directory. The sandbox sets it when init starts.
+    pub(super) seen_as: PathBuf,
     /// The job's user, if that differs from the node's.
     pub(super) owner: Option<u32>,
     outputs: Outputs,
@@ -153,6 +155,7 @@ impl Workspace {
         let root = File::open(&*launch.dir)?;
         let mut workspace = Self {
             dir: PartDir(launch.dir.to_path_buf()),
+            seen_as: launch.dir.join(WORK),
             owner: user::separate_id(launch),
             file_system: rustix::fs::fstatfs(&root)?.f_type as u32,
             outputs: launch.outputs,
@@ -183,8 +186,7 @@ impl Workspace {
         }
     }
 
-    /// Records the mount points that `bwrap` has created for the host's paths below `/tmp` and
-    /// `/dev/shm`.
+    /// Records the mount points that `bwrap` has created below `/tmp` and `/dev/shm`.
     pub(super) fn adopt_mount_points(&mut self) -> io::Result<()> {
         let mut pending = vec![PathBuf::from(TEMP), PathBuf::from(SHARED_MEMORY)];
         while let Some(parent) = pending.pop() {

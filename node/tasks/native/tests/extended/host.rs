@@ -176,6 +176,7 @@ impl Host {
             env: BTreeMap::new(),
             stdin: BlobRef::of(b"input"),
             mounts: Vec::new(),
+            working_dir: None,
             outputs: Outputs::OutDir,
             data: Vec::new(),
             caches: Vec::new(),

@@ -16,7 +16,6 @@ use rustix::process::{Pid, Signal};
 
 use super::observe::{self, nanoseconds};
 use super::quiescence::Stamp;
-use super::work_dir;
 use crate::linux::changes::{Change, Search};
 use crate::linux::log::Log;
 use crate::linux::workspace::Workspace;
@@ -93,7 +92,7 @@ impl<'a> Copier<'a> {
         let workspace = self.workspace;
         let work = workspace.open()?;
         let writers = init
-            .map(|init| observe::writers(init, &workspace.dir.work()))
+            .map(|init| observe::writers(init, &workspace.seen_as))
             .unwrap_or_default();
         let mut draft = Draft::default();
         let search = Search::of_running(workspace, self.launch.outputs, "".as_ref());
@@ -160,9 +159,7 @@ impl<'a> Copier<'a> {
                 None,
             )?;
         }
-        let seen_as = work_dir(self.launch, workspace)
-            .to_string_lossy()
-            .into_owned();
+        let seen_as = workspace.seen_as.to_string_lossy().into_owned();
         draft.insert(WORK_DIR_LINK.to_owned(), SnapshotEntry::Link(seen_as), None)?;
         Ok(draft)
     }

@@ -12,7 +12,7 @@ mod restore;
 
 use std::collections::BTreeMap;
 use std::io;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::time::Duration;
 
 use mesh30k_ledger::types::SpanMs;
@@ -24,9 +24,8 @@ use self::copier::Copier;
 use self::quiescence::{ALWAYS_OPEN, Observation, Quiescence, Stamp};
 use super::channel::Channel;
 use super::log::Log;
+use super::processes;
 use super::workspace::Workspace;
-use super::{bubblewrap, processes};
-use crate::enforcement::Confinement;
 use crate::protocol::{CheckpointPlan, Launch};
 use crate::snapshot::{Snapshot, SnapshotNews};
 
@@ -110,7 +109,7 @@ impl<'a> Checkpointer<'a> {
         let mut writers = if is_idle {
             BTreeMap::new()
         } else {
-            observe::writers(init, &self.workspace.dir.work())
+            observe::writers(init, &self.workspace.seen_as)
         };
         writers.retain(|path, _| Path::new(path).starts_with(self.path));
         self.quiescence
@@ -251,14 +250,5 @@ impl<'a> Checkpointer<'a> {
     fn warn(&mut self, warning: String) {
         self.has_unsent_news |= self.news.warning.as_ref() != Some(&warning);
         self.news.warning = Some(warning);
-    }
-}
-
-/// Returns the working directory, as the job sees it.
-fn work_dir(launch: &Launch, workspace: &Workspace) -> PathBuf {
-    if launch.confinement == Confinement::Bubblewrap {
-        bubblewrap::WORK_DIR.into()
-    } else {
-        workspace.dir.work()
     }
 }

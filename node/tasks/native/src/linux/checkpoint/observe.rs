@@ -70,7 +70,8 @@ pub(super) fn stamps(work: &ConfinedDir, top: &str) -> io::Result<BTreeMap<Strin
     Ok(if has_file { stamps } else { BTreeMap::new() })
 }
 
-/// Returns the files in `work` that the processes below `init` have open or mapped for writing.
+/// Returns the files that the processes below `init` have open or mapped for writing in their
+/// working directory, which they see at `work`.
 pub(super) fn writers(init: Pid, work: &Path) -> BTreeMap<String, Writer> {
     let relative = |path: &Path| {
         let path = path

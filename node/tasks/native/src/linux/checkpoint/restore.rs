@@ -14,7 +14,6 @@ use mesh30k_types::checkpoint::{
 use mesh30k_types::failure::Failure;
 use mesh30k_types::output::PathSample;
 
-use super::work_dir;
 use crate::linux::channel::Channel;
 use crate::linux::disk;
 use crate::linux::inputs::Sources;
@@ -35,7 +34,7 @@ pub(super) fn restore(
     let mut sources = Sources::new(channel);
     let listing = sources.listing(tree)?;
     let work = workspace.open()?;
-    let new_dir = work_dir(launch, workspace);
+    let new_dir = workspace.seen_as.clone();
     let old_dir = match listing.entries().find(|(name, _)| *name == WORK_DIR_LINK) {
         Some((_, TreeEntry::Link(dir))) => dir.into(),
         _ => new_dir.clone(),

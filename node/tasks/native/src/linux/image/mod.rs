@@ -12,5 +12,5 @@ mod links;
 mod root;
 mod unpacker;
 
-pub(super) use self::root::{NEW_ROOT_DIR, SOURCE_DIR, View, change_root};
+pub(super) use self::root::{NEW_ROOT_DIR, SOURCE_DIR, View, change_root, obstacle};
 pub(super) use self::unpacker::{create_root, start_unpacker};

@@ -12,10 +12,10 @@ use std::io;
 use std::os::unix::fs::{MetadataExt as _, symlink};
 use std::path::{Path, PathBuf};
 
-use super::super::bubblewrap::{TEMP_DIR, WORK_DIR};
+use super::super::bubblewrap::{TEMP_DIR, TEMP_DIRS, WORK_DIR};
 use super::super::sys;
+use super::super::workspace::Workspace;
 use super::links::{self, AboveRoot, below};
-use crate::part_dir::PartDir;
 use crate::protocol::{DATA_DIR, Launch};
 use crate::view;
 
@@ -43,8 +43,9 @@ struct Grafts(BTreeMap<PathBuf, PathBuf>);
 pub(in crate::linux) fn change_root(
     launch: &Launch,
     drivers: &BTreeMap<String, String>,
+    work_dir: &Path,
 ) -> io::Result<()> {
-    let changed = Grafts::of(launch, drivers).and_then(|grafts| {
+    let changed = Grafts::of(launch, drivers, work_dir).and_then(|grafts| {
         // The processes of `bwrap` have no seccomp filter, so the image must never become their
         // root.
         sys::unshare(libc::CLONE_NEWNS)?;
@@ -63,8 +64,37 @@ pub(in crate::linux) fn change_root(
     changed.map_err(|error| io::Error::other(format!("cannot mount the image: {error}")))
 }
 
+/// Returns the entry of the image at `root` that keeps a working directory from the absolute path
+/// `wanted`: what that would hide, or a link, a file or a huge directory on the way.
+pub(in crate::linux) fn obstacle(root: &Path, wanted: &Path) -> Option<PathBuf> {
+    let mut path = PathBuf::new();
+    for name in wanted {
+        path.push(name);
+        let entry = below(root, &path);
+        let is_dir = match entry.symlink_metadata() {
+            Err(error) if links::is_absent(&error) => return None,
+            metadata => metadata.is_ok_and(|metadata| metadata.is_dir()),
+        };
+
+        let entries_max = if path == wanted {
+            0
+        } else {
+            REBUILT_ENTRIES_MAX
+        };
+        let is_small = |mut entries: fs::ReadDir| entries.nth(entries_max).is_none();
+        if !is_dir || !fs::read_dir(entry).is_ok_and(is_small) {
+            return Some(path);
+        }
+    }
+    None
+}
+
 impl Grafts {
-    fn of(launch: &Launch, drivers: &BTreeMap<String, String>) -> io::Result<Self> {
+    fn of(
+        launch: &Launch,
+        drivers: &BTreeMap<String, String>,
+        work_dir: &Path,
+    ) -> io::Result<Self> {
         let own_dirs = OWN_DIRS
             .map(Path::new)
             .into_iter()
@@ -89,8 +119,9 @@ impl Grafts {
         let drivers = drivers
             .iter()
             .map(|(place, source)| (Path::new(place), PathBuf::from(source)));
-        let temp_dir = (Path::new("/var/tmp"), PathBuf::from(TEMP_DIR));
-        for (place, source) in files.chain(links).chain(drivers).chain([temp_dir]) {
+        let writable = TEMP_DIRS.map(Path::new).into_iter().chain([work_dir]);
+        let writable = writable.map(|dir| (dir, dir.to_owned()));
+        for (place, source) in files.chain(links).chain(drivers).chain(writable) {
             let Some((parent, name)) = place.parent().zip(place.file_name()) else {
                 continue;
             };
@@ -188,7 +219,7 @@ fn bind(source: &Path, target: &Path) -> io::Result<()> {
 /// The files of a job with an image, as the helper finds them from outside the sandbox.
 pub(in crate::linux) struct View<'a> {
     pub(in crate::linux) launch: &'a Launch,
-    pub(in crate::linux) dir: &'a PartDir,
+    pub(in crate::linux) workspace: &'a Workspace,
     pub(in crate::linux) root: &'a Path,
     pub(in crate::linux) drivers: &'a BTreeMap<String, String>,
 }
@@ -199,7 +230,7 @@ impl View<'_> {
     pub(in crate::linux) fn find(&self, candidates: Vec<PathBuf>) -> Option<PathBuf> {
         let mut found = None;
         for candidate in candidates {
-            let Some(file) = self.file_of(&Path::new(WORK_DIR).join(&candidate)) else {
+            let Some(file) = self.file_of(&self.workspace.seen_as.join(&candidate)) else {
                 continue;
             };
             if view::is_executable(&file) {
@@ -228,10 +259,13 @@ impl View<'_> {
             .any(|link| path.starts_with(&*link.target))
         {
             path.to_owned()
-        } else if let Ok(inner) = path.strip_prefix(WORK_DIR) {
-            self.dir.work().join(inner)
+        } else if let Ok(inner) = path
+            .strip_prefix(&self.workspace.seen_as)
+            .or_else(|_| path.strip_prefix(WORK_DIR))
+        {
+            self.workspace.dir.work().join(inner)
         } else if let Ok(inner) = path.strip_prefix(TEMP_DIR) {
-            self.dir.temp().join(inner)
+            self.workspace.dir.temp().join(inner)
         } else {
             below(self.root, path)
         }
