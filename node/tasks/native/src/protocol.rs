@@ -233,7 +233,9 @@ pub(crate) struct Launch {
     pub(crate) checkpoint: Option<CheckpointPlan>,
     pub(crate) access: Access,
     pub(crate) connectivity: Connectivity,
-    /// The part's index in a task with ranks, and otherwise 0.
+    /// The part's index in its task.
+    pub(crate) part: u32,
+    /// The same in a task with ranks, and otherwise 0.
     pub(crate) rank: u32,
     pub(crate) limits: Limits,
     /// Whether the program gets the lowest priority.

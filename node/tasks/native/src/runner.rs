@@ -434,6 +434,7 @@ impl Runner {
                 .insert("PATH".to_owned(), image::DEFAULT_PATH.to_owned());
         }
         launch.task = Some(run.task);
+        launch.part = run.part;
         launch.mounts = run.job.mounts;
         launch.wanted_dir = run.job.working_dir;
         launch.outputs = run.job.outputs;
@@ -590,6 +591,7 @@ impl Runner {
                 ..self.0.access.borrow().clone()
             },
             connectivity: Connectivity::default(),
+            part: 0,
             rank: 0,
             limits: Limits {
                 disk_reserve_bytes: self.0.disk_reserve_bytes,

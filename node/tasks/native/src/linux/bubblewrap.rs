@@ -22,6 +22,7 @@ use rustix::thread::{
 };
 
 use super::exposure::{Exposure, Rule};
+use super::pids::PidCounter;
 use super::user::UserSwitch;
 use super::{image, interface, processes, sys};
 use crate::part_dir::PartDir;
@@ -242,8 +243,8 @@ impl Bubblewrap {
     }
 
     /// Runs in the helper's child. Enters the namespaces, and returns in the first process of a new
-    /// PID namespace.
-    pub(super) fn enter(&self, launch: &Launch, work_dir: &Path) -> io::Result<()> {
+    /// PID namespace, with the counter of that.
+    pub(super) fn enter(&self, launch: &Launch, work_dir: &Path) -> io::Result<Option<PidCounter>> {
         UserSwitch::of(launch)
             .iter()
             .try_for_each(UserSwitch::change_user)?;
@@ -267,6 +268,8 @@ impl Bubblewrap {
         if sys::fork()?.is_some() {
             sys::exit(0);
         }
+        sys::mount("proc", "/proc", c"proc", PROC_FLAGS, "")?;
+        let counter = PidCounter::open();
         mount_kernel_files(!launch.access.devices.is_empty())?;
         if work_dir != Path::new(WORK_DIR) {
             sys::bind(Path::new(WORK_DIR), work_dir)?;
@@ -275,7 +278,8 @@ impl Bubblewrap {
             image::change_root(launch, drivers, work_dir)?;
         }
         sys::drop_bounding_set()?;
-        disable_capabilities()
+        disable_capabilities()?;
+        Ok(counter)
     }
 }
 
@@ -292,6 +296,7 @@ fn inheritable_file(content: &[u8]) -> io::Result<File> {
     Ok(file)
 }
 
+/// Mounts the terminals, and covers the writable `/proc`.
 fn mount_kernel_files(has_gpus: bool) -> io::Result<()> {
     let terminals = libc::MS_NOSUID | libc::MS_NOEXEC | libc::MS_RDONLY;
     sys::mount(
@@ -301,16 +306,14 @@ fn mount_kernel_files(has_gpus: bool) -> io::Result<()> {
         terminals,
         "newinstance,ptmxmode=0666,mode=620",
     )?;
-    if !has_gpus {
-        // A job could otherwise lower its OOM score.
-        return sys::mount("proc", "/proc", c"proc", PROC_FLAGS | libc::MS_RDONLY, "");
-    }
-    // CUDA does not start unless it can write the names of its threads.
-    sys::mount("proc", "/proc", c"proc", PROC_FLAGS, "")?;
-    sys::mount("/proc/sys", "/proc/sys", c"", libc::MS_BIND, "")?;
+
+    // A job could otherwise lower its OOM score. But CUDA does not start unless it can write the
+    // names of its threads.
+    let closed = if has_gpus { "/proc/sys" } else { "/proc" };
+    sys::mount(closed, closed, c"", libc::MS_BIND, "")?;
     sys::mount(
         "none",
-        "/proc/sys",
+        closed,
         c"",
         PROC_FLAGS | libc::MS_BIND | libc::MS_REMOUNT | libc::MS_RDONLY,
         "",

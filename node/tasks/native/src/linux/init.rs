@@ -35,6 +35,7 @@ use rustix::process::{self, DumpableBehavior, Pid, Resource, Rlimit, Signal};
 
 use super::bubblewrap::{self, Bubblewrap};
 use super::exposure::Exposure;
+use super::pids::PidCounter;
 use super::seccomp::Filter;
 use super::sys::{self, Children, Words};
 use super::workspace::Workspace;
@@ -75,6 +76,8 @@ pub(super) struct Command {
     pub(super) args: Vec<Vec<u8>>,
     pub(super) env: Vec<Vec<u8>>,
     pub(super) work_dir: HostPath,
+    /// Where the ids of its processes start. Without it, they follow those of earlier processes.
+    pub(super) pid_position: Option<u32>,
 }
 
 #[derive(BorshSerialize, BorshDeserialize)]
@@ -147,6 +150,7 @@ struct Server<'a> {
     launch: &'a Launch,
     link: &'a Link,
     ruleset: Option<RulesetCreated>,
+    pid_counter: Option<PidCounter>,
     stack: Vec<u8>,
     /// Readable once a child has ended.
     child_signals: OwnedFd,
@@ -165,13 +169,14 @@ enum Session {
 
 /// Runs in the helper's child, until the helper closes the link.
 pub(super) fn main(setup: &Setup<'_>, link: &Link) -> ! {
-    let served = confine(setup, link).and_then(|ruleset| {
+    let served = confine(setup, link).and_then(|(ruleset, pid_counter)| {
         let child_signals = sys::watch_children()?;
         let stack = vec![0; STACK_BYTES];
         Server {
             launch: setup.launch,
             link,
             ruleset,
+            pid_counter,
             stack,
             child_signals,
             shells: BTreeMap::new(),
@@ -189,8 +194,11 @@ fn send(link: &Link, report: &Report) -> io::Result<()> {
     (&link.messages).write_all(&frame(report)?)
 }
 
-/// Returns the Landlock rules for programs, if the sandbox has any.
-fn confine(setup: &Setup<'_>, link: &Link) -> io::Result<Option<RulesetCreated>> {
+/// Returns the Landlock rules for programs and the counter of process ids, if the sandbox has them.
+fn confine(
+    setup: &Setup<'_>,
+    link: &Link,
+) -> io::Result<(Option<RulesetCreated>, Option<PidCounter>)> {
     let launch = setup.launch;
     sys::close_descriptors(&[
         link.messages.as_raw_fd(),
@@ -228,9 +236,10 @@ fn confine(setup: &Setup<'_>, link: &Link) -> io::Result<Option<RulesetCreated>>
     }
     cpu::lower_priority(launch)?;
 
+    let mut pid_counter = None;
     let ruleset = if let Some(bubblewrap) = setup.bubblewrap {
         let mut ruleset = landlock::data_set_ruleset(launch, &setup.workspace.dir)?;
-        bubblewrap.enter(launch, &setup.workspace.seen_as)?;
+        pid_counter = bubblewrap.enter(launch, &setup.workspace.seen_as)?;
         if let Some(ruleset) = &mut ruleset {
             landlock::allow_all_but_data_sets(ruleset)?;
         }
@@ -251,7 +260,7 @@ fn confine(setup: &Setup<'_>, link: &Link) -> io::Result<Option<RulesetCreated>>
         None => {}
     }
     process::setrlimit(Resource::Nofile, descriptors_of_job(setup.descriptors))?;
-    Ok(ruleset)
+    Ok((ruleset, pid_counter))
 }
 
 /// Returns a limit on open files that is below the helper's, so that no job can keep other parts
@@ -297,11 +306,12 @@ impl Server<'_> {
     }
 
     fn run(&mut self, command: &Command) -> io::Result<Report> {
-        let (first, has_started) = self.spawn(
-            command,
-            descriptors::receive(&self.link.files)?,
-            Session::Inherited,
-        )?;
+        let files = descriptors::receive(&self.link.files)?;
+        if let Some(position) = command.pid_position {
+            self.move_pid_counter(position, &files)?;
+        }
+        let (first, has_started) = self.spawn(command, files, Session::Inherited)?;
+
         let mut totals = Totals::default();
         let status = loop {
             self.wait(command)?;
@@ -342,6 +352,20 @@ impl Server<'_> {
             totals,
             is_clean,
         })
+    }
+
+    /// Prepares the ids of the next program, or else warns on its stderr.
+    fn move_pid_counter(&self, position: u32, files: &[OwnedFd]) -> io::Result<()> {
+        let counter = self.pid_counter.as_ref();
+        if counter.is_some_and(|counter| counter.set(position).is_ok()) {
+            return Ok(());
+        }
+
+        let stderr = files.get(2).ok_or(ErrorKind::InvalidInput)?;
+        File::from(stderr.try_clone()?).write_all(
+            b"mesh30k: warning: this host cannot set kernel.ns_last_pid, so its jobs repeat \
+              process ids; do not use them as seeds\n",
+        )
     }
 
     /// Waits for the end of a child, or carries out one order of the portal.

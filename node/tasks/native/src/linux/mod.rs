@@ -4,7 +4,7 @@
 //! A sandbox consists of a [`workspace`] and an [`init`] process, which the helper controls through
 //! [`spawn`]. The [`supervisor`] watches a running part, and [`archive`] collects its output.
 //! [`exposure`] decides which paths it sees, and [`bubblewrap`] or [`landlock`] enforces that.
-//! [`working_dir`] decides where it sees its own files.
+//! [`working_dir`] decides where it sees its own files, and [`pids`] which process ids it gets.
 //! [`seccomp`] denies system calls, or passes them to the [`broker`] if the decision depends on a
 //! path or an address. [`image`] unpacks container images, and runs jobs in them.
 //!
@@ -34,6 +34,7 @@ mod landlock;
 mod log;
 mod memory;
 mod network;
+mod pids;
 mod processes;
 mod router;
 mod sandbox;

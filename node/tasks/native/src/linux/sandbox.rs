@@ -7,6 +7,7 @@
 //! |---|---|
 //! | processes | The supervisor kills them. |
 //! | files, modes and extended attributes | The workspace removes or restores them. If it cannot, the sandbox ends. |
+//! | the counter of process ids | Init sets it for each part. |
 //! | sockets in a private network | Init reports them, and the next part gets new namespaces. |
 //! | System V IPC, message queues, keys and file flags | The seccomp filter does not let a job create them. |
 

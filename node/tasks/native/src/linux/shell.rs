@@ -44,6 +44,7 @@ pub(super) fn command(shell: &Shell, program: &Command) -> Command {
         args: args.map(Into::into).collect(),
         env,
         work_dir: program.work_dir.clone(),
+        pid_position: None,
     }
 }
 

@@ -32,7 +32,7 @@ use super::processes::{self, Process};
 use super::router::Router;
 use super::seccomp::Filter;
 use super::workspace::Workspace;
-use super::{channel, image, landlock, sys};
+use super::{channel, image, landlock, pids, sys};
 use crate::enforcement::Confinement;
 use crate::protocol::{HostPath, ImageUse, Launch, frame, stopped_before_start};
 use crate::view;
@@ -391,6 +391,8 @@ fn command(launch: &Launch, workspace: &Workspace, path: &Path) -> Command {
             .map(|(name, value)| [name.as_bytes(), b"=", value.as_bytes()].concat())
             .collect(),
         work_dir,
+        pid_position: pids::position(launch)
+            .filter(|_| launch.confinement == Confinement::Bubblewrap),
     }
 }
 

@@ -1,5 +1,6 @@
 //! The parts of one task follow each other in a sandbox, and find nothing of the earlier ones.
 
+use std::collections::BTreeSet;
 use std::fs;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
@@ -91,6 +92,23 @@ async fn second_part_finds_nothing_of_the_first(user: Option<u32>) {
                 "no reuse after {script}"
             );
         }
+    }
+}
+
+test_as_each_user!(parts_share_no_process_id);
+async fn parts_share_no_process_id(user: Option<u32>) {
+    let script = "echo $$; sh -c 'echo $$'; ! echo 1 >/proc/sys/kernel/ns_last_pid";
+    // Two hosts with one confinement, each of which reuses its sandbox.
+    for (left, right) in Host::each_mode_as(user).zip(Host::each_mode_as(user)) {
+        let mut ids = BTreeSet::new();
+        for (part, host) in (0..6).zip([&left, &right].into_iter().cycle()) {
+            let run = NativeRun {
+                part,
+                ..host.shell(script)
+            };
+            ids.extend(host.succeed(run).await.stdout.lines().map(str::to_owned));
+        }
+        assert_eq!(ids.len(), 12, "{ids:?}");
     }
 }
 
