@@ -235,6 +235,30 @@ async fn job_sees_the_image_instead_of_the_host(user: Option<u32>) {
 }
 
 #[tokio::test]
+async fn working_directory_hides_nothing_of_the_image() {
+    let images = Images::new(Confinement::Bubblewrap, None);
+    let layer = Layer::of_programs(&["sh"])
+        .file("home/lab/settings", "")
+        .symlink("link", "/programs")
+        .add(EntryType::Directory, "empty", 0o755, "");
+    let image = images.unpack(&[layer.plain()]).await.unwrap();
+
+    let script = b"#!/programs/sh -e\npwd -P; test -e /home/lab/settings; echo >file";
+    let granted = ["/home/ana/fit", "/empty", "/tmp/fit", "/var/tmp/fit"];
+    let refused = ["/home", "/home/lab", "/home/lab/settings/a", "/link/fit"];
+    for dir in granted.into_iter().chain(refused) {
+        let expected = if granted.contains(&dir) { dir } else { "/job" };
+        let mut run = images.command(&image, &[&format!("{expected}/script")]);
+        run.job.working_dir = Some(dir.to_owned());
+        images.host.mount(&mut run, "/", "script", script);
+
+        let outcome = images.host.succeed(run).await;
+        assert_eq!(outcome.stdout.trim(), expected);
+        assert_eq!(outcome.stderr.contains("its image has"), expected != dir);
+    }
+}
+
+#[tokio::test]
 async fn image_needs_no_shell() {
     let images = Images::new(Confinement::Bubblewrap, None);
     let image = images

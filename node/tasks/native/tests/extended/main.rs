@@ -15,3 +15,4 @@ mod limits;
 mod programs;
 mod reuse;
 mod stops;
+mod working_dir;
