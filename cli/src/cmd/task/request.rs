@@ -242,8 +242,8 @@ impl Request {
             }
         }
         mounts.note_omitted();
-        if let Some(root) = &project {
-            mounts.note_surroundings(root, &self.args, &self.job.unsent_variables());
+        if self.job.project {
+            mounts.note_surroundings(&self.args, &self.job.unsent_variables());
         }
 
         let client = self.client(session, &source)?;

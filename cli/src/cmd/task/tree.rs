@@ -246,15 +246,9 @@ impl Mounts {
         }
     }
 
-    /// Names what the code of the project in `root` uses on this machine, such as the variables in
-    /// `unsent`.
-    pub(super) fn note_surroundings(
-        &self,
-        root: &Path,
-        args: &[String],
-        unsent: &BTreeMap<String, String>,
-    ) {
-        for message in surroundings::notices(root, &self.merged(), args, unsent) {
+    /// Names what the code of the project uses of this shell, such as the variables in `unsent`.
+    pub(super) fn note_surroundings(&self, args: &[String], unsent: &BTreeMap<String, String>) {
+        for message in surroundings::notices(&self.merged(), args, unsent) {
             note(message);
         }
     }

@@ -48,6 +48,10 @@ pub(super) fn list(root: &Path, selection: &Selection) -> Result<(LocalTree, Omi
     } = Directory::read_filtered(root, &selection, &mut |entry| {
         let is_ignored = rules.ignores(entry.location, entry.is_dir);
         match omissions::reason(entry) {
+            // The job gets its own environments, but nothing replaces the repository.
+            Some(Reason::Tool) if relative(entry.path) == Path::new(".git") => {
+                omitted.insert(".git".into(), Reason::Tool);
+            }
             Some(Reason::Cache | Reason::Tool) => {}
             Some(reason) => drop(omitted.insert(relative(entry.path), reason)),
             None if !is_ignored => return true,
@@ -155,7 +159,7 @@ mod tests {
             git add -f data/small .env";
         let expected = [
             ".gitignore data data/small keep.o lib lib/b.o",
-            ".env a.o data/big data/keep.o notes",
+            ".env .git a.o data/big data/keep.o notes",
         ];
         assert_eq!(listed(script, "."), expected);
     }

@@ -1,7 +1,6 @@
-//! Warns about what a project's code uses besides its files: variables, outside paths, git and the
-//! locale.
+//! Warns about what a project's code takes from the user's shell: variables and the locale.
 //!
-//! A job has none of these, and a script often continues without them, with another result. This
+//! A job has neither, and a script often continues without them, with another result. This
 //! searches the text of the command and the source files, so it misses names that are computed.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -11,7 +10,7 @@ use std::path::Path;
 
 use mesh30k_client::blobs::{LocalEntry, LocalTree};
 
-use super::{SYSTEM_DIRS, TMP, is_below, relative, summary};
+use super::{relative, summary};
 
 /// The extensions of shell scripts, and of other code whose usual commands follow the locale.
 const SCRIPTS: &str = "sh bash zsh sbatch slurm mk smk r rmd qmd";
@@ -26,26 +25,14 @@ const MACHINE_VARIABLES: &str = "PATH HOME USER LOGNAME PWD OLDPWD TMPDIR SHELL 
 /// Tools read these without being told.
 const TOOL_VARIABLES: &str = "PYTHONPATH PYTHONHASHSEED PYTHONOPTIMIZE PYTHONWARNINGS \
     PYTEST_ADDOPTS R_LIBS* CC CXX CFLAGS CXXFLAGS CPPFLAGS LDFLAGS MAKEFLAGS SOURCE_DATE_EPOCH";
-/// How code spells `~/`.
-const HOME_SPELLINGS: [&str; 6] = [
-    "home()/\"",
-    "home()/'",
-    "$HOME/",
-    "${HOME}/",
-    "home() / \"",
-    "home() / '",
-];
 const FILES_MAX: usize = 2_000;
 const FILE_BYTES_MAX: u64 = 256 << 10;
-const PATHS_MAX: usize = 2_000;
 const NAMES_MAX: usize = 12;
 
 /// What the searched code refers to.
 #[derive(Default)]
 struct Mentions {
     variables: BTreeSet<String>,
-    paths: BTreeSet<String>,
-    git: bool,
     locale: bool,
 }
 
@@ -65,37 +52,19 @@ impl Mentions {
                 self.locale |=
                     word == "setlocale" || (is_script && is_among(word, LOCALE_COMMANDS));
             }
-            self.paths
-                .extend(joined_path(line).filter(|_| self.paths.len() < PATHS_MAX));
-            let line = HOME_SPELLINGS
-                .iter()
-                .fold(line.to_owned(), |line, home| line.replace(home, " ~/"));
-            for word in line.split(|c: char| c.is_whitespace() || "\"'`=;&|<>(),[]".contains(c)) {
-                self.git |= word == "git" || word.starts_with(".git/");
-                if ["/", "~/", "../"]
-                    .iter()
-                    .any(|start| word.starts_with(start))
-                    && self.paths.len() < PATHS_MAX
-                {
-                    self.paths.insert(before_wildcard(word).to_owned());
-                }
-            }
         }
     }
 }
 
-/// Returns the warnings for a project in `root`. `unsent` has the variables of this process that
-/// the job does not get.
+/// Returns the warnings for a project. `unsent` has the variables of this process that the job does
+/// not get.
 pub(super) fn notices(
-    root: &Path,
     files: &LocalTree,
     args: &[String],
     unsent: &BTreeMap<String, String>,
 ) -> Vec<String> {
     let mut mentions = Mentions::default();
     mentions.search(&args.join(" "), true, unsent);
-    // The paths in the command have their own hints.
-    mentions.paths.retain(|path| path.starts_with('~'));
     for (path, is_script) in sources(files, args) {
         // The upload reports a file that cannot be read.
         if fs::metadata(path).is_ok_and(|file| file.len() <= FILE_BYTES_MAX)
@@ -110,9 +79,6 @@ pub(super) fn notices(
             .filter(|name| is_among(name, TOOL_VARIABLES))
             .cloned(),
     );
-    mentions
-        .paths
-        .retain(|path| is_local_data(path, root, unsent.get("HOME")));
 
     let mut notices = Vec::new();
     if !mentions.variables.is_empty() {
@@ -120,17 +86,6 @@ pub(super) fn notices(
         notices.push(format!(
             "warning: variables not sent: {names}; if the job reads one, add --env NAME"
         ));
-    }
-    if !mentions.paths.is_empty() {
-        notices.push(format!(
-            "warning: the code names paths that the job will not find: {}; if it reads one, add \
-             --mount PATH:NAME, and use NAME instead",
-            summary(mentions.paths.iter(), NAMES_MAX)
-        ));
-    }
-    if mentions.git && !files.contains_key(".git") && root.join(".git").exists() {
-        notices
-            .push("warning: not sent: \".git\"; if the job runs git, add --mount .git".to_owned());
     }
     let locale = ["LC_ALL", "LC_COLLATE", "LANG"]
         .iter()
@@ -184,56 +139,16 @@ fn is_among(word: &str, patterns: &str) -> bool {
     })
 }
 
-/// Returns the start of an outside path that a line builds from strings, as in
-/// `os.path.join("..", "data", name)`.
-fn joined_path(line: &str) -> Option<String> {
-    let strings = line.split(['"', '\'']).skip(1).step_by(2);
-    let mut names = strings.skip_while(|text| !matches!(*text, ".." | "~" | "HOME"));
-    let mut path = names.next()?.replace("HOME", "~");
-    for name in names {
-        path = format!("{path}/{name}");
-        if name != ".." {
-            return Some(before_wildcard(&path).to_owned());
-        }
-    }
-    None
-}
-
-/// Returns `path`, or the directory before its first wildcard or variable.
-fn before_wildcard(path: &str) -> &str {
-    match path.split_once(['*', '?', '{', '$', '%']) {
-        Some((start, _)) => start.rsplit_once('/').map_or("", |(dir, _)| dir),
-        None => path,
-    }
-}
-
-/// Returns whether `path` exists on this machine, and is no part of the system.
-fn is_local_data(path: &str, root: &Path, home: Option<&String>) -> bool {
-    let inner = path.trim_matches('/');
-    if !inner.contains(char::is_alphanumeric)
-        || inner == TMP
-        || SYSTEM_DIRS.iter().any(|dir| is_below(inner, dir))
-    {
-        return false;
-    }
-    match path.strip_prefix("~/") {
-        Some(rest) => home.is_some_and(|home| Path::new(home).join(rest).exists()),
-        None => root.join(path).exists(),
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
 
     #[test]
     fn only_what_the_code_mentions_and_this_machine_has_is_named() {
-        let home = tempfile::tempdir().unwrap();
-        let root = home.path().join("project");
-        fs::create_dir_all(root.join(".git")).unwrap();
-        fs::create_dir(home.path().join("data")).unwrap();
+        let root = tempfile::tempdir().unwrap();
+        let root = root.path();
         let unsent = [
-            ("HOME", home.path().to_str().unwrap()),
+            ("HOME", "/home/ana"),
             ("RATE", "2"),
             ("LANG", "sv_SE.UTF-8"),
         ];
@@ -241,38 +156,19 @@ mod tests {
             BTreeMap::from(unsent.map(|(name, value)| (name.to_owned(), value.to_owned())));
         for (name, code, expected) in [
             ("a.py", "os.getenv('RATE', 1)", Some("\"RATE\"")),
-            ("a.py", "glob('../data/*.csv')", Some("\"../data\"")),
-            ("a.py", "Path.home() / 'data'", Some("\"~/data\"")),
-            ("a.py", "Path.home()/'data'", Some("\"~/data\"")),
-            ("a.json", r#"{"input": "../data"}"#, Some("\"../data\"")),
-            (
-                "a.py",
-                "open(os.path.join('..', 'data', name), 'r')",
-                Some("\"../data\""),
-            ),
-            (
-                "a.R",
-                r#"file.path(Sys.getenv("HOME"), "data")"#,
-                Some("\"~/data\""),
-            ),
             (".Rprofile", "Sys.getenv('RATE')", Some("\"RATE\"")),
             ("named.tcl", "puts $env(RATE)", Some("\"RATE\"")),
-            (
-                "Makefile",
-                "VERSION = $(shell git describe)",
-                Some("--mount .git"),
-            ),
             ("a.R", "sort(names)", Some("--env LANG=sv_SE.UTF-8")),
             (
                 "a.py",
-                "# RATE\nnames.sort(); RATES = a / b; open('/dev/null', '../absent', HOME)",
+                "# RATE\nnames.sort(); RATES = a / b; open(HOME)",
                 None,
             ),
-            ("README.md", "git clone", None),
+            ("README.md", "RATE", None),
         ] {
             fs::write(root.join(name), code).unwrap();
             let files = LocalTree::from([(name.to_owned(), LocalEntry::File(root.join(name)))]);
-            let text = notices(&root, &files, &["./named.tcl".to_owned()], &unsent).join("\n");
+            let text = notices(&files, &["./named.tcl".to_owned()], &unsent).join("\n");
             assert!(
                 expected.map_or(text.is_empty(), |expected| text.contains(expected)),
                 "{code}: {text}"
