@@ -78,6 +78,9 @@ struct Image {
     environment: Environment,
     layers: Vec<BlobRef>,
     env: BTreeMap<String, String>,
+    /// The image's `HOME`, which is not in `env`.
+    #[serde(skip)]
+    home: Option<String>,
     entrypoint: Vec<String>,
     working_dir: Option<String>,
 }
@@ -103,6 +106,9 @@ impl ImageArgs {
                 "the job starts in its own directory, and not in the image's {dir}"
             ));
         }
+        if !is_set("HOME") {
+            note(home_notice(image.home.as_deref().unwrap_or("DIR")));
+        }
         if !self.no_entrypoint && !image.entrypoint.is_empty() {
             let entrypoint = image.entrypoint.join(" ");
             note(format_args!(
@@ -116,6 +122,15 @@ impl ImageArgs {
         program.environment = Some(image.environment);
         Ok(())
     }
+}
+
+/// Programs silently use their defaults if they find no settings in their home directory. An image
+/// has one even if it does not set `HOME`.
+fn home_notice(home: &str) -> String {
+    format!(
+        "the job's HOME is an empty directory; if it needs settings or packages from the image's \
+         own, add --env HOME={home}, which is read-only"
+    )
 }
 
 impl Pull {
@@ -153,10 +168,11 @@ impl Image {
         } = defaults;
         let working_dir = working_dir.filter(|dir| !matches!(dir.as_str(), "" | "/"));
         let pairs = env.iter().flatten().filter_map(|pair| pair.split_once('='));
-        let pairs = pairs.filter(|(name, _)| !name.is_empty() && !OWN_VARIABLES.contains(name));
-        let env = pairs
+        let mut env: BTreeMap<_, _> = pairs
             .map(|(name, value)| (name.to_owned(), value.to_owned()))
             .collect();
+        let home = env.get("HOME").cloned();
+        env.retain(|name, _| !name.is_empty() && !OWN_VARIABLES.contains(&name.as_str()));
         // Docker takes `[""]` for no entrypoint.
         let mut entrypoint = entrypoint
             .filter(|words| words != &[""])
@@ -175,6 +191,7 @@ impl Image {
             environment,
             layers,
             env,
+            home,
             entrypoint,
             working_dir,
         })
