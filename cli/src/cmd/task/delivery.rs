@@ -175,12 +175,13 @@ impl Delivery {
         Ok(true)
     }
 
-    /// Says which files this delivery has replaced or renamed, if any.
+    /// Says which files this delivery has replaced, renamed or left beside its own, if any.
     pub(super) fn file_warnings(&self) -> Option<String> {
         let warnings = self
             .dirs()
             .flat_map(|dir| [dir.replacements(), dir.renamings()]);
-        let warnings = Vec::from_iter(warnings.flatten());
+        let leftovers = self.destination.as_ref().and_then(Destination::leftovers);
+        let warnings = Vec::from_iter(warnings.flatten().chain(leftovers));
         (!warnings.is_empty()).then(|| warnings.join("\n"))
     }
 

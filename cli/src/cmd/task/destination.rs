@@ -316,6 +316,12 @@ impl Destination {
         self.dir(Place::Out)?.take_results(staged)
     }
 
+    /// Names the results of other runs in the directory of `--out`, if there are any.
+    pub(super) fn leftovers(&self) -> Option<String> {
+        let is_project = self.out.as_ref()?.projects.is_project();
+        self.dirs.get(&Place::Out)?.leftovers(is_project)
+    }
+
     /// Says where the files are, if they are not where the user expects them.
     pub(super) fn messages(&self, has_succeeded: bool) -> Vec<String> {
         let mut messages = Vec::new();
@@ -325,6 +331,7 @@ impl Destination {
             }
             messages.extend(dir.messages());
         }
+        messages.extend(self.leftovers());
         if self.displaced.count() > 0 {
             let id = &self.task.id;
             messages.push(format!(

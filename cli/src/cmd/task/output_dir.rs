@@ -14,6 +14,7 @@
 //! | the part failed | `.failed/mon/part-a.txt/x` |
 //! | the part was stopped | `.stopped/mon/part-a.txt/x` |
 
+mod leftovers;
 mod links;
 mod project;
 #[cfg(test)]

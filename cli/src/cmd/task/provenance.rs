@@ -14,7 +14,7 @@ use std::path::Path;
 use std::time::SystemTime;
 
 use mesh30k_files::confined::ConfinedDir;
-use rustix::fs::{XattrFlags, fgetxattr, fsetxattr};
+use rustix::fs::{XattrFlags, fgetxattr, fsetxattr, lgetxattr};
 
 const ATTRIBUTE: &str = "user.mesh30k.result";
 /// A larger file is synced before it gets its name. A power loss could leave a part of it, which
@@ -67,6 +67,14 @@ impl ExistingFile {
     pub(super) fn matches(&self, content: blake3::Hash, is_executable: bool) -> bool {
         self.content == content && (self.is_executable || !is_executable)
     }
+}
+
+/// Returns the short id of the task that has saved a file, even if the file has changed since.
+pub(super) fn writing_task(path: &Path) -> Option<String> {
+    let mut found = [0_u8; MARK_BYTES_MAX];
+    let length = lgetxattr(path, ATTRIBUTE, &mut found).ok()?;
+    let part = String::from_utf8_lossy(found.get(blake3::OUT_LEN..length)?);
+    part.split('-').next().map(str::to_owned)
 }
 
 /// Fills and marks the file that will be saved at `path`. Returns the hash of its content.

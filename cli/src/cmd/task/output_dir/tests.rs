@@ -290,6 +290,38 @@ fn rerun_keeps_each_file_that_it_replaces() {
 }
 
 #[test]
+fn results_of_other_runs_are_named() {
+    let home = tempfile::tempdir().unwrap();
+    let deliver = |id: &str, files: &[(u32, &str)]| {
+        let mut dir = OutputDir::open(home.path(), task(id), Names::All).unwrap();
+        for (part, path) in files {
+            save(&mut dir, *part, path).unwrap();
+        }
+        [false, true].map(|is_project| dir.leftovers(is_project).unwrap_or_default())
+    };
+    write_before_task(&home.path().join("notes"), "mine");
+    assert_eq!(
+        deliver("a", &[(0, "x"), (1, "x"), (2, "x"), (2, "y")]),
+        ["", ""]
+    );
+    assert_eq!(deliver("a", &[(2, "y")]), ["", ""]);
+
+    let [outside, inside] = deliver("b", &[(0, "x"), (1, "x")]);
+    assert!(outside.contains(": part-2/x, y;"), "{outside}");
+    assert!(inside.contains(": part-2/x;"), "{inside}");
+
+    // A copy has no mark.
+    fs::remove_file(home.path().join("part-2/x")).unwrap();
+    write_before_task(&home.path().join("part-2/x"), "2");
+    for warning in deliver("c", &[(0, "x"), (0, "y")]) {
+        assert!(
+            warning.contains(": part-0/x, part-1/x, part-2/x;"),
+            "{warning}"
+        );
+    }
+}
+
+#[test]
 fn restarted_delivery_keeps_edits() {
     let home = tempfile::tempdir().unwrap();
     let deliver = || {
