@@ -11,6 +11,8 @@ fn files_come_back_and_enter_the_project_only_with_consent() {
     project_changes_only_with_consent(&user);
     named_directory_takes_only_data_without_consent(&user);
     sweep_loses_no_result(&user);
+    project_has_its_own_path_or_says_so(&user);
+    results_of_an_earlier_run_are_named(&user);
     collector_takes_over_when_the_terminal_closes(&user);
     uv_checks_a_lock_only_in_confinement(&user);
 }
@@ -117,6 +119,22 @@ fn sweep_loses_no_result(user: &Member) {
         user,
         "[ $(cat sweep/score.txt sweep/.replaced/*/score.txt | sort -u | wc -l) = 3 ]",
     );
+}
+
+fn project_has_its_own_path_or_says_so(user: &Member) {
+    write(user, "placed/table", "1");
+    let run = "cd -P placed; mesh30k run --project -- cat $PWD/table || true";
+    let output = exits(user, 0, run, &[]);
+    // Under Landlock, it cannot have it.
+    let is_told = unwrapped(&output.stderr).contains("does not use bubblewrap");
+    assert_eq!(output.stdout == "1", !is_told, "{output:?}");
+    assert!(!output.stderr.contains("hint"), "{output:?}");
+}
+
+fn results_of_an_earlier_run_are_named(user: &Member) {
+    let job = "--out parts -- sh -c 'echo >out/x.txt'";
+    let runs = format!("mesh30k run --array 1-2 {job}; mesh30k run {job}");
+    exits(user, 0, &runs, &["other runs: part-1/x.txt, part-2/x.txt"]);
 }
 
 fn collector_takes_over_when_the_terminal_closes(user: &Member) {

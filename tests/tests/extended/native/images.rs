@@ -178,7 +178,12 @@ fn image_sets_up_the_job(laptop: &Member) {
     );
     let run = "SECRET=s mesh30k run --host host --project --out results --env SIZE=small --env \
         SECRET --image $R/first";
-    ok(laptop, &format!("{run} -- sh -e job.sh"));
+    exits(
+        laptop,
+        0,
+        &format!("{run} -- sh -e job.sh"),
+        &["--env HOME=/root"],
+    );
     assert_eq!(
         read(laptop, "results/result.txt"),
         "red small s /tmp first\n"
