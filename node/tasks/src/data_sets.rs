@@ -237,7 +237,8 @@ impl DataSets {
         })
     }
 
-    async fn probe<T: Send + 'static>(
+    /// Runs `read` in a thread, and fails if the file system does not answer in time.
+    pub(crate) async fn probe<T: Send + 'static>(
         &self,
         key: Option<DirName>,
         read: impl FnOnce() -> T + Send + 'static,

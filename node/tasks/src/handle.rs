@@ -45,8 +45,8 @@ use crate::verifier::Verifier;
 use crate::wire::{
     AttestRequest, CheckpointRequest, ContextListRequest, ContextTicketRequest, ContextsRequest,
     DataRequest, FilesRequest, HoldingsRequest, LogRequest, LogTailsRequest, MESSAGE_BYTES_MAX,
-    OfferRequest, PaidRequest, RanksRequest, Refusable, Reservation, RunOrder, RunUsageRequest,
-    SumRequest, TaskCall, USAGE_RUNS_MAX, UnreserveRequest, UsageRequest,
+    OfferRequest, PaidRequest, ProgramAgeRequest, RanksRequest, Refusable, Reservation, RunOrder,
+    RunUsageRequest, SumRequest, TaskCall, USAGE_RUNS_MAX, UnreserveRequest, UsageRequest,
 };
 
 /// Maximum number of concurrent requests from other nodes. Further requests are refused as busy.
@@ -563,6 +563,13 @@ impl TaskHandle {
             TaskCall::Data(request) => {
                 self.executor.check_consent(from.id)?;
                 DataRequest::answer(&Ok(Box::pin(self.pool.own_data(request.paths)).await?))
+            }
+            TaskCall::ProgramAge(request) => {
+                self.executor.check_consent(from.id)?;
+                ProgramAgeRequest::answer(&Ok(self
+                    .executor
+                    .program_age_ms(request.command)
+                    .await?))
             }
             TaskCall::Usage(_) => UsageRequest::answer(&Ok(self.pool.answer(from.id).await?)),
             TaskCall::Contexts(request) => {

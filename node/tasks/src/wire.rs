@@ -96,6 +96,9 @@ requests! {
         Ranks(RanksRequest) -> Refusable<Vec<RankRun>>, within DISK_TIME;
         /// Asks what each of these native runs has used so far.
         RunUsage(RunUsageRequest) -> Refusable<Vec<Option<RunUsage>>>, within STATUS_TIME;
+        /// Asks for how many milliseconds the programs of native jobs have not changed. There is no
+        /// number if jobs can read other files than the system's.
+        ProgramAge(ProgramAgeRequest) -> Refusable<Option<u64>>, within DISK_TIME;
     }
 }
 
@@ -191,6 +194,13 @@ pub struct UnreserveRequest(pub ReservationId);
 /// See [`TaskCall::Holdings`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize)]
 pub struct HoldingsRequest;
+
+/// See [`TaskCall::ProgramAge`].
+#[derive(Clone, Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize)]
+pub struct ProgramAgeRequest {
+    /// It counts even if it is not on the jobs' `PATH`.
+    pub command: String,
+}
 
 /// See [`TaskCall::Data`].
 #[derive(Clone, Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize)]

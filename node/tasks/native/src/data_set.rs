@@ -4,6 +4,7 @@
 use std::collections::VecDeque;
 use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
+use std::time::SystemTime;
 use std::{fs, io};
 
 use crate::enforcement::Confinement;
@@ -30,6 +31,8 @@ const REPLACED_DIRS: [&str; 3] = ["/dev/shm", "/tmp", "/var/tmp"];
 pub struct JobView {
     pub(crate) confinement: Confinement,
     pub(crate) access: Access,
+    pub(crate) search_path: String,
+    pub(crate) settings_changed_at: SystemTime,
 }
 
 /// The reason why a directory cannot be a data set.

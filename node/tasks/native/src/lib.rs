@@ -48,6 +48,7 @@ mod logs;
 mod part_dir;
 mod pool;
 mod portal;
+mod program_age;
 mod protocol;
 mod runner;
 mod secret_names;

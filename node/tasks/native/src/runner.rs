@@ -15,7 +15,7 @@ use std::os::unix::fs::{DirBuilderExt as _, MetadataExt as _};
 use std::path::{self, Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::time::Duration;
+use std::time::{Duration, SystemTime};
 
 use mesh30k_ledger::types::Hash;
 use mesh30k_platform::launch::{COMMAND_PREFIX, Progress};
@@ -42,7 +42,7 @@ use crate::protocol::{
     NativeExecution, RunUsage, Server, TreeSource,
 };
 use crate::snapshot::{Checkpointing, Staging};
-use crate::view;
+use crate::{program_age, view};
 
 /// The variables from which numerical libraries take their number of threads.
 const THREAD_VARIABLES: [&str; 7] = [
@@ -179,6 +179,7 @@ struct Shared {
     gpus: GpuSet,
     disk_reserve_bytes: u64,
     commands: Mutex<BTreeMap<String, KnownCommand>>,
+    settings_changed_at: SystemTime,
 }
 
 /// The result of looking up a command.
@@ -226,6 +227,7 @@ impl Runner {
             .create(settings.dir.join("parts"))?;
         let parts_dir = settings.dir.join("parts").canonicalize()?;
         let first_part = remove_stale_parts(&parts_dir)?;
+        let settings_changed_at = program_age::settings_changed_at(&settings);
         let private = settings
             .private_dirs
             .into_iter()
@@ -251,6 +253,7 @@ impl Runner {
             gpus: GpuSet::detect(Path::new("/"), |name| std::env::var(name).ok()),
             disk_reserve_bytes: settings.disk_reserve_bytes,
             commands: Mutex::default(),
+            settings_changed_at,
         })))
     }
 
@@ -383,9 +386,11 @@ impl Runner {
     /// # Errors
     /// Fails if the machine cannot run native jobs.
     pub async fn view(&self) -> Result<JobView, Failure> {
-        let confinement = self.machine().await?.confinement;
+        let machine = self.machine().await?;
         Ok(JobView {
-            confinement,
+            confinement: machine.confinement,
+            search_path: machine.search_path.clone(),
+            settings_changed_at: self.0.settings_changed_at,
             access: self.0.access.borrow().clone(),
         })
     }

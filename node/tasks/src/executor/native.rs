@@ -120,6 +120,14 @@ impl Executor {
         })
     }
 
+    /// Returns [`JobView::program_age`](mesh30k_native::JobView::program_age) in milliseconds.
+    pub(crate) async fn program_age_ms(&self, command: String) -> Result<Option<u64>, Failure> {
+        let view = Box::pin(self.services.native.view()).await?;
+        let read = move || view.program_age(&command);
+        let age = self.data_sets.probe(None, read).await?;
+        Ok(age.map(|age| age.as_millis() as u64))
+    }
+
     /// Checks that this host runs a native job from another node now.
     pub(crate) async fn check_native(
         &self,

@@ -21,8 +21,8 @@ use tokio::time::{Interval, MissedTickBehavior, interval};
 use self::effects::{Completion, NodeEffects, Step};
 use self::surveys::Surveys;
 use super::backlog::{Admission, HeldTurn};
+use super::cache;
 use super::deferral::wait_for_clean_power;
-use super::resume::take_cached_results;
 use super::retention::keep_inputs_for_retry;
 use super::shared_task::SharedTask;
 use super::stored_task::StoredTask;
@@ -48,8 +48,7 @@ struct DriverLoop<'a> {
 pub(super) async fn drive(shared: SharedTask, mut admission: Admission, turn: Option<HeldTurn>) {
     let mut secrets = Ok(Secrets::default());
     if shared.task.record().state() == TaskState::Running {
-        let cached = shared.clone();
-        blocking(move || take_cached_results(&cached)).await;
+        Box::pin(cache::take_results(&shared)).await;
         tokio::select! {
             biased;
             () = shared.task.cancelled() => {}

@@ -140,7 +140,7 @@ impl Memory {
         }
     }
 
-    /// Adds the result of a job that finished at `at`, in a task that used `verify`.
+    /// Adds the result of a job whose task was submitted at `at`, and used `verify`.
     pub(super) fn remember(&self, job: Hash, result: &PartResult, verify: Verify, at: TimeMs) {
         let Some(run) = result.run else { return };
         let verify = if run.is_verified {
@@ -159,8 +159,8 @@ impl Memory {
     }
 
     /// Returns a job's result if it was checked at least as strictly as `verify`, and its host has
-    /// not lied since.
-    pub(super) fn recall(&self, job: &Hash, verify: Verify) -> Option<PartResult> {
+    /// not lied since. The time is that at which its task was submitted.
+    pub(super) fn recall(&self, job: &Hash, verify: Verify) -> Option<(PartResult, TimeMs)> {
         let mut results = self.results.lock();
         let cached = results.get(job)?;
         let has_lied = |host| self.trust(host).lied.is_some_and(|lied| lied >= cached.at);
@@ -169,7 +169,7 @@ impl Memory {
             (_, Verify::Always) | (Verify::Never, Verify::Sampled) => false,
             _ => !cached.result.run.is_some_and(|run| has_lied(run.host)),
         };
-        is_good.then(|| cached.result.clone())
+        is_good.then(|| (cached.result.clone(), cached.at))
     }
 }
 

@@ -7,6 +7,7 @@
 //! time.
 
 mod backlog;
+mod cache;
 mod cancellation;
 mod checkpoint;
 mod commitments;

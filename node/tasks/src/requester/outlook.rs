@@ -107,6 +107,6 @@ impl Context {
         } else {
             Verify::Sampled
         };
-        self.memory.recall(job, verify)
+        self.memory.recall(job, verify).map(|(result, _)| result)
     }
 }

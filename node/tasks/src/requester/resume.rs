@@ -1,14 +1,13 @@
-//! Finds the results that a task already has: its own from before a restart, and those in the
-//! cache.
+//! Resumes stored tasks after a restart, with the results that they already have.
 
 use std::sync::Arc;
 
-use mesh30k_blobs::{Lease, Protection};
+use mesh30k_blobs::Protection;
 use mesh30k_runtime::supervise::spawn;
 use mesh30k_tasks_core::backlog::TaskKind;
 use mesh30k_tasks_core::driver::losses_in_restart;
 use mesh30k_tasks_core::record::{Event, TaskRecord};
-use mesh30k_tasks_core::status::{PartResult, TaskState};
+use mesh30k_tasks_core::status::TaskState;
 use mesh30k_types::failure::Failure;
 
 use super::backlog::{self, Admission, Commands};
@@ -158,52 +157,6 @@ async fn readmit(SharedTask { context, task }: &SharedTask) -> Admission {
     // A missing input fails the task when its part is attempted.
     let inputs = lease_remaining_inputs(context, &task.submission()).await;
     context.backlog.readmit(&task.submission(), inputs)
-}
-
-/// Returns whether the results of all waiting parts are in the cache. This function blocks.
-pub(super) fn is_cached(shared: &SharedTask) -> bool {
-    let waiting = shared.task.record().waiting().clone();
-    waiting
-        .into_iter()
-        .all(|part| cached_result(shared, part).is_some())
-}
-
-/// Finishes the waiting parts whose results are in the cache. This function blocks.
-pub(super) fn take_cached_results(shared: &SharedTask) {
-    let SharedTask { context, task } = shared;
-    let waiting = task.record().waiting().clone();
-    for part in waiting {
-        let Some((result, output)) = cached_result(shared, part) else {
-            continue;
-        };
-        let earlier = task.record().runs_of(part).to_vec();
-        for run in earlier {
-            context.release(run.on.host, run.id);
-        }
-        shared.keep_output(part, output);
-        task.log(Event::Cached { part, result });
-    }
-}
-
-fn cached_result(
-    SharedTask { context, task }: &SharedTask,
-    part: u32,
-) -> Option<(PartResult, Lease)> {
-    let submission = &task.submission();
-    if submission.spec.options.no_cache {
-        return None;
-    }
-    // A retry of a failed part must not get the same failure from the cache.
-    let has_run = task.record().latest_run(part).is_some();
-    let result = context
-        .memory
-        .recall(&submission.cache_key(part)?, submission.verify());
-    let result = result.filter(|result| result.exit.code() == 0 || !has_run)?;
-    let output = context
-        .services
-        .blobs
-        .get(context.services.me(), &result.output)?;
-    Some((result, output))
 }
 
 /// Protects unread outputs from eviction. A task syncs its outputs before it ends, so only a

@@ -18,13 +18,13 @@ use mesh30k_types::native::{Requirements, ResourceRequest};
 use tracing::Instrument as _;
 
 use super::backlog::{Admission, HeldTurn};
+use super::cache::{self, Hit};
 use super::context::Context;
 use super::dependencies::{self, Dependency};
 use super::driver::drive;
 use super::error::TaskError;
 use super::proof::Proof;
 use super::queue_state::QueueState;
-use super::resume::is_cached;
 use super::shared_task::SharedTask;
 use super::stored_task::{QUIET_MS, StoredTask};
 use super::submission::{read_listings, sync_inputs};
@@ -446,15 +446,30 @@ impl Task {
     async fn enqueue_now(&self, admission: Admission) {
         let task = self.clone();
         let enqueued = blocking(move || {
-            if TaskKind::of(&task.0.task.submission().spec.options) == TaskKind::Queued
-                && !is_cached(&task.0)
-            {
-                task.0.context.backlog.push(task.clone(), admission);
-            } else {
-                task.start(admission, None);
+            if TaskKind::of(&task.0.task.submission().spec.options) != TaskKind::Queued {
+                return task.start(admission, None);
+            }
+            match cache::find_all(&task.0) {
+                Some(hits) => task.start_if_current(hits, admission),
+                None => task.0.context.backlog.push(task.clone(), admission),
             }
         });
         enqueued.await;
+    }
+
+    /// Starts the task if all of its cached results are current, and otherwise queues it. The caller
+    /// does not wait for their hosts.
+    fn start_if_current(self, hits: Vec<Hit>, admission: Admission) {
+        let shutdown = self.0.context.services.shutdown.clone();
+        let decide = async move {
+            let parts = hits.len();
+            if cache::keep_current(&self.0, hits).await.len() == parts {
+                self.start(admission, None);
+            } else {
+                self.0.context.backlog.push(self.clone(), admission);
+            }
+        };
+        spawn("task-cache", shutdown.run_until_cancelled_owned(decide));
     }
 
     /// Starts the task's driver.

@@ -34,6 +34,17 @@ fn parts_find_the_data_and_the_caches_of_their_host() {
         "1\n".repeat(4)
     );
 
+    // A file in `native.paths` is an input that the cache knows nothing about.
+    let read = format!("mesh30k run --host ben --idempotent -- cat {disk}/genomes/first");
+    let twice = format!("{read}; echo new >{disk}/genomes/first; {read}");
+    assert_eq!(ok(&ana, &twice), "genomes new");
+
+    // Ana has no such paths, so she vouches for her results, but only Ben's count for his machine.
+    let date = "mesh30k run --idempotent --host $host -- date +%N";
+    let dates = ok(&ben, &format!("for host in ana ana ben; do {date}; done"));
+    let dates = Vec::from_iter(dates.split(' '));
+    assert!(dates[0] == dates[1] && dates[1] != dates[2], "{dates:?}");
+
     // The input and the result each exceed the quota of both nodes.
     ok(
         &ana,

@@ -100,8 +100,14 @@ impl Submission {
         let job = match &self.spec.program {
             _ if self.has_secrets() || self.spec.options.is_group() => None,
             Program::Wasm(program) => Some(program.job(part).hash()),
-            // A data set can change under its name.
-            Program::Native(program) if !program.data.is_empty() => None,
+            // These inputs can change under their names.
+            Program::Native(program)
+                if program.needs_network
+                    || !program.data.is_empty()
+                    || !program.caches.is_empty() =>
+            {
+                None
+            }
             Program::Native(program) => program.is_idempotent.then(|| program.job(part).hash()),
             Program::Agent(_) => None,
         }?;

@@ -4,6 +4,7 @@ use mesh30k_ledger::features::pricing::Price;
 use mesh30k_ledger::records::Regions;
 use mesh30k_ledger::types::{AccountId, AgentId};
 use mesh30k_types::blob::BlobRef;
+use mesh30k_types::host_dir::HostDir;
 use mesh30k_types::job::{JobError, Limits};
 use mesh30k_types::output::Exit;
 use mesh30k_types::test_support::{context, key};
@@ -846,6 +847,26 @@ fn endless_interruptions_do_not_grow_the_journal() {
         }
     }
     assert_eq!(stored, 2 * usize::from(parts::STORED_PLACEMENTS_MAX));
+}
+
+#[test]
+fn native_result_is_cached_only_if_its_key_covers_the_inputs() {
+    let key = |change: fn(&mut NativeProgram)| {
+        let mut program = NativeProgram {
+            is_idempotent: true,
+            ..NativeProgram::default()
+        };
+        change(&mut program);
+        let mut submission = submission();
+        submission.spec.program = Program::Native(program);
+        submission.cache_key(0)
+    };
+
+    assert!(key(|_| ()).is_some());
+    assert_ne!(key(|it| it.working_dir = Some("/a".into())), key(|_| ()));
+    assert_eq!(key(|it| it.needs_network = true), None);
+    assert_eq!(key(|it| it.data.extend(HostDir::parse("a", None))), None);
+    assert_eq!(key(|it| it.caches.extend(HostDir::parse("a", None))), None);
 }
 
 /// Copying the shared arguments for each part would take many minutes.
