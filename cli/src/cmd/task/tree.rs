@@ -201,7 +201,7 @@ impl Mounts {
         self.project.is_some()
     }
 
-    /// Returns the path at which the job should see a project. Warns if a job cannot have that path.
+    /// Returns the path at which the job should see a project, or warns if no job can have it.
     pub(super) fn working_dir(&self) -> Option<String> {
         let root = self.project.as_ref()?;
         let path = root.to_str().filter(|path| check_working_dir(path).is_ok());

@@ -1,8 +1,12 @@
 //! For how long a host's programs have been the same, which decides whether a cached result holds.
 //!
 //! A job's hash covers what its requester sends, but not the host's files. The system directories
-//! are too large to examine, so only the programs count. `native.paths` holds data of any size, so a
-//! host that has it vouches for nothing.
+//! are too large to examine, so only the programs count. `native.paths` holds data of any size, so
+//! a host that has it vouches for nothing.
+#![expect(
+    clippy::disallowed_methods,
+    reason = "the times of files are on the system clock"
+)]
 
 use std::fs::{self, Metadata};
 use std::os::unix::fs::MetadataExt as _;

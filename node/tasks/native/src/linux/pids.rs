@@ -18,9 +18,9 @@ use rustix::thread::{CapabilitySet, CapabilitySets, capabilities, set_capabiliti
 use super::processes;
 use crate::protocol::Launch;
 
-/// The distance between the ids of consecutive parts. It is odd, so `n` parts differ in their lowest
-/// `log2(n)` bits. Divided by the usual values of `pid_max` (2^15, 2^16 and 2^22), it has no term
-/// above 5 in its continued fraction, so no two parts come close.
+/// The distance between the ids of consecutive parts. It is odd, so `n` parts differ in their
+/// lowest `log2(n)` bits. Divided by the usual values of `pid_max` (2^15, 2^16 and 2^22), it has no
+/// term above 5 in its continued fraction, so no two parts come close.
 const STRIDE: u32 = 746_521;
 
 /// The counter of init's PID namespace.

@@ -5,8 +5,8 @@
 //! neither contains nor lies in anything else that the sandbox shows, so its mount point is always
 //! a new directory in the sandbox's root or in the job's `/tmp`.
 //!
-//! `bwrap` creates only the mount point, and init mounts the directory. `bwrap` runs a shell without
-//! seccomp, which must not find a job's files where it looks for libraries.
+//! `bwrap` creates only the mount point, and init mounts the directory. `bwrap` runs a shell
+//! without seccomp, which must not find a job's files where it looks for libraries.
 
 use std::path::{Path, PathBuf};
 
@@ -109,7 +109,8 @@ mod tests {
             assert!(is_granted(wanted), "{wanted}");
         }
         for wanted in "/ /home/ana /home/ana/.local/env/lib /tmp /var /var/tmp /var/tmp/data/fit \
-            /tmp/cache /usr/src/fit /lib32 /nix /dev/shm/fit /proc/1 /sys/fs /job/fit /.data /.root/a"
+            /tmp/cache /usr/src/fit /lib32 /nix /dev/shm/fit /proc/1 /sys/fs /job/fit /.data \
+            /.root/a"
             .split(' ')
         {
             assert!(!is_granted(wanted), "{wanted}");
