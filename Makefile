@@ -145,7 +145,7 @@ build-tests:
 .PHONY: extended-tools
 extended-tools:
 	@.tools/setup.sh --extended
-	@for name in browser clients checkers; do $(STAGE) "tools: $$name" .tools/$$name.sh; done
+	@for name in browser clients checkers uv; do $(STAGE) "tools: $$name" .tools/$$name.sh; done
 
 .PHONY: verify
 verify: ## check format, lints, rustdoc and the rules for dependencies

@@ -1,28 +1,37 @@
-# The zip application that hosts run: the worker, cloudpickle, this SDK and the caller's own modules.
+# The code that hosts run: a zip application with the worker, cloudpickle and this SDK, and the caller's own modules.
+#
+# A module below the job's directory keeps its path. Any other one is in the zip file, below `MODULES_DIR`.
 
 from __future__ import annotations
 
 import io
+import os
 import sys
 import types
 import zipfile
+from collections.abc import Iterable
 from importlib.machinery import SourceFileLoader
 from pathlib import Path, PurePosixPath
 
 from ._client import PYTHON_VERSION
 from ._output import HostMismatch
-from ._state import is_own_file, nested_code
+from ._state import is_below, is_own_file, nested_code
+from ._worker import MODULES_DIR
 
 ALWAYS_SENT = ("cloudpickle", "mesh30k")
 NEVER_SENT = ("__main__", "__mp_main__", "sitecustomize", "usercustomize")
 # Pickled functions contain bytecode, which can crash another version of Python.
+# The zip file leaves the working directory, in which a call must find only the caller's files.
 MAIN = f"""\
 import os, sys
 version = "%d.%d" % sys.version_info[:2]
 if version != "{PYTHON_VERSION}":
     sys.exit("the job has Python %s, but the caller has {PYTHON_VERSION}; "
              "set environment= to a conda file with python={PYTHON_VERSION}" % version)
-sys.path[0] = os.path.abspath(sys.path[0])
+moved = os.path.join(os.environ["TMPDIR"], ".bundle.zip")
+with open(sys.path[0], "rb") as source, open(moved, "wb") as target:
+    target.write(source.read())
+sys.path[0] = moved
 from mesh30k_worker._worker import main
 main()
 """
@@ -31,18 +40,23 @@ main()
 class Bundle:
     """Reads a source file when its module was imported or reloaded, so that an edit alone changes no computation."""
 
-    def __init__(self) -> None:
+    def __init__(self, packages: Iterable[Path] = ()) -> None:
+        """`packages` are the directories of packages that a call may import, although the caller has not."""
         self.own_modules = {"__main__"}
-        self.import_roots: tuple[str, ...] = ()
         self._version = 0
         self._seen = set(NEVER_SENT)
         # A reload gives a module a new spec.
         self._specs: dict[str, object] = {}
         self._compiled: dict[bytes, set[types.CodeType]] = {}
         # The worker gets a package of its own, because importing the whole SDK would slow down every call.
-        self._sources = {"__main__.py": MAIN.encode()}
+        self._packages = {"__main__.py": MAIN.encode()}
         for name in ("_worker.py", "_data.py", "_state.py", "_trace.py"):
-            self._sources[f"mesh30k_worker/{name}"] = Path(__file__).with_name(name).read_bytes()
+            self._packages[f"mesh30k_worker/{name}"] = Path(__file__).with_name(name).read_bytes()
+        # The caller's own files, by the directory from which they are imported and by their path in it.
+        self._sources: dict[str, dict[str, bytes]] = {}
+        for package in packages:
+            if package.name not in ALWAYS_SENT and package.name not in sys.modules:
+                self._add(package.name, package / "__init__.py", self._sources.setdefault(str(package.parent), {}))
 
     def add_imported_modules(self) -> int:
         """Adds the modules that were imported or reloaded. Returns a number that changes with the content."""
@@ -55,14 +69,19 @@ class Bundle:
             if isinstance(file, str) and file.endswith(".py"):
                 package = name.partition(".")[0]
                 if package in ALWAYS_SENT:
-                    self._add(name, Path(file))
+                    self._add(name, Path(file), self._packages)
                 elif is_own_file(file):
-                    self._add(name, Path(file))
+                    self._add(name, Path(file), self._sources.setdefault(import_root(name, file), {}))
                     self.own_modules.add(package)
                     self._specs[name] = members.get("__spec__")
-                    self.import_roots = tuple({*self.import_roots, file.removesuffix(source_name(name, file))})
             self._seen.add(name)
         return self._version
+
+    def import_path(self, root: str) -> list[str]:
+        """Returns the directories from which a job at `root` imports the caller's modules, in the order of `sys.path`."""
+        entries = [os.path.abspath(entry) for entry in sys.path if isinstance(entry, str)]
+        own = [path for path in entries if path in self._sources or (is_below(path, root) and is_own_file(f"{path}/"))]
+        return list(dict.fromkeys([*own, *self._sources]))
 
     def check_source(self, function: types.FunctionType) -> None:
         """Raises HostMismatch if a host would compile other code for this function of an imported module."""
@@ -72,7 +91,7 @@ class Bundle:
         is_plain = type(function.__globals__.get("__loader__")) is SourceFileLoader
         if module not in self._specs or not is_plain or file != function.__globals__.get("__file__"):
             return
-        source = self._sources.get(source_name(module, file), b"")
+        source = self._sources.get(import_root(module, file), {}).get(source_name(module, file), b"")
         if source not in self._compiled:
             self._compiled[source] = set(nested_code(compile(source, file, "exec", dont_inherit=True)))
         if function.__code__ not in self._compiled[source]:
@@ -81,7 +100,7 @@ class Bundle:
                 f" reload {module} and the modules that import from it, or restart Python"
             )
 
-    def _add(self, module: str, path: Path) -> None:
+    def _add(self, module: str, path: Path, sources: dict[str, bytes]) -> None:
         own_name = source_name(module, str(path))
         files = {own_name: path}
         if path.name == "__init__.py":
@@ -89,21 +108,37 @@ class Bundle:
             files = {f"{stem}/{file.relative_to(path.parent).as_posix()}": file for file in path.parent.rglob("*.py")}
         for name, file in files.items():
             # Generated modules may name a file that does not exist.
-            if (name == own_name or name not in self._sources) and "/." not in name and file.is_file():
+            if (name == own_name or name not in sources) and "/." not in name and file.is_file():
                 source = file.read_bytes()
-                if source != self._sources.get(name):
-                    self._sources[name] = source
+                if source != sources.get(name):
+                    sources[name] = source
                     self._version += 1
 
-    def to_bytes(self) -> bytes:
+    def pack(self, root: str) -> tuple[bytes, dict[str, bytes]]:
+        """Returns the zip file, and the modules below `root` by their paths in it."""
+        zipped = dict(self._packages)
+        files = {}
+        for directory, sources in self._sources.items():
+            for name, source in sources.items():
+                if is_below(directory, root):
+                    files[os.path.relpath(os.path.join(directory, name), root)] = source
+                else:
+                    zipped[MODULES_DIR + os.path.join(directory, name)] = source
+
         # Python finds a package without `__init__.py` only if its directory has an entry.
-        directories = {f"{parent}/": b"" for name in self._sources for parent in PurePosixPath(name).parents}
+        directories = {f"{parent}/": b"" for name in zipped for parent in PurePosixPath(name).parents}
         del directories["./"]
         content = io.BytesIO()
         with zipfile.ZipFile(content, "w") as archive:
-            for name, source in sorted({**directories, **self._sources}.items()):
+            for name, source in sorted({**directories, **zipped}.items()):
                 archive.writestr(zipfile.ZipInfo(name), source)
-        return content.getvalue()
+        return content.getvalue(), files
+
+
+def import_root(module: str, file: str) -> str:
+    """An import hook may give a module any name. No directory fits that, so it gets one that does not exist."""
+    name = source_name(module, file)
+    return os.path.abspath(file.removesuffix(name)) if f"/{file}".endswith(f"/{name}") else "/.mesh30k-renamed"
 
 
 def source_name(module: str, file: str) -> str:

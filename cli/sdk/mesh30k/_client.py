@@ -23,10 +23,8 @@ Json = dict[str, Any]
 
 OUTAGE_SECONDS_MAX = 600
 RETRY_SECONDS = 0.5
-# Long enough for the node to resolve an environment.
 RESPONSE_SECONDS_MAX = 3_600
 HOW_TO_GET_ACCESS = "to run jobs on another user's node, ask its owner to run `mesh30k node token add NAME --jobs`"
-CONDA_SUFFIXES = (".yml", ".yaml")
 PYTHON_VERSION = f"{sys.version_info.major}.{sys.version_info.minor}"
 
 log = logging.getLogger("mesh30k")
@@ -63,16 +61,6 @@ class Client:
 
     def download(self, path: str, target: IO[bytes]) -> None:
         self._request(path, None, "application/json", target)
-
-    def resolve_environment(self, source: str | os.PathLike[str] | Sequence[str]) -> Json:
-        """Pins the packages of a conda file, a requirements file or a list of requirements."""
-        if not isinstance(source, (str, os.PathLike)):
-            request = {"kind": "python", "text": "\n".join(source), "python": PYTHON_VERSION}
-        elif Path(source).suffix in CONDA_SUFFIXES:
-            request = {"kind": "conda", "text": Path(source).read_text("utf-8")}
-        else:
-            request = {"kind": "python", "text": Path(source).read_text("utf-8"), "python": PYTHON_VERSION}
-        return dict(self.post("/v1/environments", request))
 
     def resolve_hosts(self, hosts: Sequence[str | int], option: str) -> list[int]:
         """Returns the node ids of `hosts`. An empty list means every member of a private mesh."""
@@ -162,8 +150,6 @@ def refusal(path: str, status: int, problem: Json) -> Exception:
     detail = problem["detail"]
     if status == 429 or (path == "/v1/tasks" and problem.get("failure_code") in ("busy", "unavailable")):
         return Busy(detail)
-    # For an environment, status 503 usually means that a package server is down. The user should see that at once.
-    is_unavailable = status == 503 and path != "/v1/environments"
-    if status == 401 or is_unavailable or problem["type"] == "/problems/starting":
+    if status in (401, 503) or problem["type"] == "/problems/starting":
         return Outage(detail)
     return Refused(status, detail)

@@ -85,9 +85,15 @@ class State(enum.Enum):
 
 
 class Dispatcher:
-    """Runs native jobs on `hosts`. `declined_hint` is added to the error if no host can run a job."""
+    """Runs native jobs on `hosts`. `declined_hint` is added to the error if no host can run a job.
 
-    def __init__(self, client: Client, hosts: list[int], declined_hint: str, secrets: dict[str, str]) -> None:
+    The node has at most `parts_max` unfinished parts of this dispatcher at any time.
+    """
+
+    def __init__(
+        self, client: Client, hosts: list[int], declined_hint: str, secrets: dict[str, str], parts_max: int | None = None
+    ) -> None:
+        self._parts_max = parts_max or SUBMITTED_PARTS_MAX + BATCH_PARTS_MAX
         self._client = client
         self._hosts = hosts
         self._secrets = secrets
@@ -131,7 +137,7 @@ class Dispatcher:
             if not self._is_collecting:
                 threading.Thread(target=self._collect, name="mesh30k-collect", daemon=True).start()
                 self._is_collecting = True
-                atexit.register(self.abort)
+                atexit.register(self._abort_at_exit)
 
     def _pack(self, batch: Batch) -> list[Part]:
         """Returns the parts that the node gets for the jobs of a batch. A subclass may combine jobs."""
@@ -154,35 +160,53 @@ class Dispatcher:
         """Cancels all jobs, and waits until the node has been told."""
         self.shutdown(wait=True, cancel=True)
 
+    def _abort_at_exit(self) -> None:
+        with self._changed:
+            futures = [part.future for batch in (*self._queued, *self._submitted) for part in batch.parts.values()]
+        if not all(future.done() for future in futures):
+            log.warning("mesh30k cancels the unfinished calls, because the program ends; shutdown() waits for them")
+        self.abort()
+
     def _collect(self) -> None:
         with self._changed:
             while self._queued or self._submitted:
                 has_room = len(self._submitted) < TASKS_MAX and sum(self._submitted.values()) < SUBMITTED_PARTS_MAX
-                if not self._queued or not has_room:
+                # A batch that is not packed yet counts with all its jobs, so it reserves every part that it may use.
+                free_parts = self._parts_max - sum(len(batch.parts) for batch in self._submitted)
+                if not self._queued or not has_room or free_parts <= 0:
                     self._changed.wait()
                 elif (delay := self._queued[0].due_at - time.monotonic()) > 0:
                     self._changed.wait(delay)
                 else:
-                    self._start(self._queued.pop(0))
+                    self._start(self._queued.pop(0), free_parts)
             self._is_collecting = False
-            atexit.unregister(self.abort)
+            atexit.unregister(self._abort_at_exit)
             self._changed.notify_all()
 
-    def _start(self, batch: Batch) -> None:
+    def _start(self, batch: Batch, free_parts: int) -> None:
         batch.parts = dict(enumerate(part for part in batch.parts.values() if not part.future.cancelled()))
         if not batch.parts:
             return
         self._submitted[batch] = len(batch.parts)
         try:
-            threading.Thread(target=self._run, args=(batch,), name="mesh30k-follow", daemon=True).start()
+            threading.Thread(target=self._run, args=(batch, free_parts), name="mesh30k-follow", daemon=True).start()
         except RuntimeError as error:
             del self._submitted[batch]
             for part in batch.parts.values():
                 part.future.fail(error)
 
-    def _run(self, batch: Batch) -> None:
+    def _trim(self, batch: Batch, parts: list[Part], free_parts: int) -> None:
+        """Gives `batch` as many of `parts` as may run. The others become the next batch."""
+        with self._changed:
+            batch.parts = dict(enumerate(parts[:free_parts]))
+            self._submitted[batch] = len(batch.parts)
+            if rest := parts[free_parts:]:
+                self._queued.insert(0, Batch(batch.label, batch.program, dict(enumerate(rest)), created_at=batch.created_at))
+            self._changed.notify_all()
+
+    def _run(self, batch: Batch, free_parts: int) -> None:
         try:
-            batch.parts = dict(enumerate(self._pack(batch)))
+            self._trim(batch, self._pack(batch), free_parts)
             self._client.post("/v1/tasks", {
                 "id": batch.id,
                 "label": batch.label,
@@ -233,6 +257,7 @@ class Dispatcher:
                 evictable.append(index)
             with self._changed:
                 del batch.parts[index]
+                self._changed.notify_all()
         if evictable:
             self._acknowledge(batch, evictable)
 

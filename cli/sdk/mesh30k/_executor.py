@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import codecs
 import concurrent.futures
 import importlib
 import io
@@ -14,30 +13,41 @@ import re
 import sys
 import threading
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
-from functools import partial
 from types import TracebackType
-from typing import Any, TextIO, TypeVar
+from typing import Any, TypeVar
 
 from ._bundle import Bundle
 from ._client import PYTHON_VERSION, Client, Json, log
 from ._data import NotData, ScalarUnpickler, rebuild
 from ._dispatcher import PendingFuture
-from ._inputs import Inputs
-from ._mounts import Uploader
-from ._output import HostMismatch, JobFailed, Output, Section, UnsafeResult, for_terminal
+from ._environment import Source, editable_packages, prepare_environment
+from ._inputs import Inputs, widen
+from ._mounts import Uploader, working_dir
+from ._output import HostMismatch, JobFailed, Output, Section, UnsafeResult, for_terminal, print_section
 from ._pickling import pickle_call
 from ._sharing import CALL_BYTES_MAX, Record, SharingDispatcher
+from ._state import is_below
 from ._view import View, explain, inherited_variables
-from ._worker import OUTCOME_FILE
+from ._worker import OUTCOME_FILE, WORKER_DIR
 
 T = TypeVar("T")
 
 BYTES_PER_UNIT = {"B": 1, "kB": 10**3, "MB": 10**6, "GB": 10**9, "KiB": 1 << 10, "MiB": 1 << 20, "GiB": 1 << 30}
 SECONDS_PER_UNIT = {"ms": 0.001, "s": 1, "m": 60, "h": 3_600, "d": 86_400}
-DECLINED_HINT = f"If the hosts lack Python {PYTHON_VERSION}, set environment= to a conda file that includes it."
+DECLINED_HINT = (
+    f"If the hosts lack Python {PYTHON_VERSION}, set environment= to a conda file that includes it."
+    ' If they cannot install your packages, environment="none" uses their own.'
+)
 WARNINGS_REMEMBERED_MAX = 10_000
-FILE_ADVICE = "name it in mounts=, and use a relative path"
+GENERATOR_STATES_MAX = 100_000
+REPEATED_GENERATOR = (
+    "it started with the same state of a {} as another call, so both may draw the same random numbers;"
+    " create or seed the generator in the call, with a seed from its arguments"
+)
+MODULE_ADVICE = "install its package in your virtual environment, or name it in environment= or mounts="
 VARIABLE_ADVICE = "pass it in env= or secrets="
+# As in a pool of forked processes, all calls hash a string alike, and so iterate over a set in the same order.
+HASH_SEED = str(int.from_bytes(os.urandom(4), "little"))
 
 
 class RemoteTraceback(Exception):
@@ -47,14 +57,21 @@ class RemoteTraceback(Exception):
 class Executor(concurrent.futures.Executor):
     """Runs functions on the machines of a mesh, in confined processes. Short calls may share a process.
 
+    The first five arguments are those of `ProcessPoolExecutor`.
+
     Args:
+        max_workers: The most calls that run at once. By default, the hosts decide.
+        mp_context: Has no effect. Each process starts afresh, as with "spawn".
+        initializer: Runs with `initargs` in each process, before its first call. If it raises, the calls fail.
+        max_tasks_per_child: The most calls that share a process.
         cpus: Cores for each call.
         memory: Memory for each call, in bytes or like "8GiB". The default is the host's share for `cpus`.
         gpus: GPUs for each call.
         gpu_memory: Memory on one shared GPU for each call, instead of a whole GPU.
         time: Time limit for each call, in seconds or like "2h".
-        environment: A conda file, a requirements file or a list of requirements. The default is the host's Python.
-        mounts: Files and directories for each call's working directory, or a mapping from those to their paths there.
+        environment: A file as for `mesh30k run --environment`, a list of requirements, or "none" for the host's packages.
+            The default is this interpreter's virtual or conda environment, if it has one.
+        mounts: Files and directories that calls read, or a mapping from those to other paths for them.
         data: The hosts' data sets that calls read, each as "NAME" or "NAME:PATH".
         cache: A name under which each host keeps `~/.cache` for your later calls.
         hosts: Member names or node ids. The default is every member. A public network has no default.
@@ -69,13 +86,18 @@ class Executor(concurrent.futures.Executor):
 
     def __init__(
         self,
+        max_workers: int | None = None,
+        mp_context: object = None,
+        initializer: Callable[..., object] | None = None,
+        initargs: Iterable[Any] = (),
         *,
+        max_tasks_per_child: int | None = None,
         cpus: int = 1,
         memory: int | str | None = None,
         gpus: int = 0,
         gpu_memory: int | str | None = None,
         time: float | str | None = None,
-        environment: str | os.PathLike[str] | Sequence[str] | None = None,
+        environment: Source = None,
         mounts: Iterable[str | os.PathLike[str]] | Mapping[Any, str] = (),
         data: Sequence[str] = (),
         cache: str | None = None,
@@ -93,8 +115,15 @@ class Executor(concurrent.futures.Executor):
             raise ModuleNotFoundError("mesh30k.Executor needs cloudpickle; run `pip install cloudpickle`") from error
         if isinstance(mounts, str) or isinstance(data, str) or isinstance(hosts, str):
             raise TypeError("data=, mounts= and hosts= take a list, not a string")
+        if max_workers is not None and max_workers < 1:
+            raise ValueError(f"max_workers must be greater than 0, but is {max_workers}")
+        if max_tasks_per_child is not None and max_tasks_per_child < 1:
+            raise ValueError(f"max_tasks_per_child must be greater than 0, but is {max_tasks_per_child}")
+        if initializer is not None and not callable(initializer):
+            raise TypeError("initializer must be a callable")
         if cpus < 1 or gpus < 0:
             raise ValueError(f"cpus={cpus} must be at least 1, and gpus={gpus} at least 0")
+
         resources = {"cpus": cpus, "gpus": gpus}
         if memory is not None:
             resources["memory_bytes"] = math.ceil(parse_amount("memory", memory, BYTES_PER_UNIT))
@@ -102,50 +131,64 @@ class Executor(concurrent.futures.Executor):
             resources["gpu_memory_bytes"] = math.ceil(parse_amount("gpu_memory", gpu_memory, BYTES_PER_UNIT))
         if time is not None:
             resources["time_ms"] = math.ceil(parse_amount("time", time, SECONDS_PER_UNIT) * 1_000)
+
         self._trusts_hosts = trust_hosts
         self._is_strict = strict
         self._warnings: set[str] = set()
+        self._generator_states: set[int] = set()
         # A shared call may start twice. With a network, that could repeat an effect outside its sandbox.
         self._shares_interpreters = share_interpreters and not allow_network
         self._client = Client()
         host_ids = self._client.resolve_hosts(hosts, "hosts=")
-        self._dispatcher = SharingDispatcher(self._client, host_ids, DECLINED_HINT, dict(secrets or {}))
+        self._dispatcher = SharingDispatcher(
+            self._client, host_ids, DECLINED_HINT, dict(secrets or {}), max_workers, shared_calls_max=max_tasks_per_child
+        )
         self._uploader = Uploader(self._client)
         self._inputs = Inputs(self._uploader, mounts)
+        self._data = [data_set(text) for text in data]
+        replaced = [place for place, source in self._inputs.places if place != source]
+        self._view = View(file_advice, VARIABLE_ADVICE, replaced + [path for _, path in self._data])
+
+        packages = prepare_environment(environment)
         # A job goes only to hosts that have its command, so the versioned name selects those with the right Python.
-        python = f"python{PYTHON_VERSION}" if environment is None else "python3"
-        inherited = {name: value for name, value in inherited_variables().items() if name not in (secrets or {})}
+        python = f"python{PYTHON_VERSION}" if packages["environment"] is None else "python3"
+        inherited = {"PYTHONHASHSEED": HASH_SEED, **inherited_variables()}
         self._program: Json = {
-            "args": [python, "code/bundle.zip", "pickle" if trust_hosts else "data"],
-            "env": {**inherited, **(env or {})},
-            "environment": None if environment is None else self._client.resolve_environment(environment),
+            "args": [python, f"{WORKER_DIR}/bundle.zip"],
+            "env": {**{name: inherited[name] for name in inherited if name not in (secrets or {})}, **(env or {})},
+            "environment": packages["environment"],
+            "outputs": "project",
             "resources": resources,
-            "data": [data_set(text) for text in data],
             "caches": [] if cache is None else [{"name": cache, "destination": "~/.cache"}],
             "needs_network": allow_network,
         }
-        self._bundle = Bundle()
+
+        self._bundle = Bundle(editable_packages(packages["editable"]))
         self._bundle_lock = threading.Lock()
-        self._uploaded_version = 0
-        self._code: Json = {}
+        # The version of the bundle and the current directory, for which `_layout` is valid.
+        self._layout_key: tuple[int, str] | None = None
+        self._layout: Json = {}
+        self._initializer: list[Json] = []
+        if initializer is not None:
+            self._bundle.add_imported_modules()
+            pickled = pickle_call((initializer, tuple(initargs), {}), self._bundle, shares_globals=True)
+            self._initializer = [self._uploader.mount(f"/{WORKER_DIR}", {"initializer": pickled})]
 
     def submit(self, fn: Callable[..., T], /, *args: Any, **kwargs: Any) -> concurrent.futures.Future[T]:
         """Copies the call and queues it. Its future can be cancelled until it has an outcome."""
         self._dispatcher.check_open()
         program = self._current_program()
         try:
-            call = pickle_call((fn, args, kwargs), self._bundle)
+            call = pickle_call((fn, args, kwargs), self._bundle, shares_globals=bool(self._initializer))
         except Exception as error:
             future = PendingFuture()
             future.fail(error)
             return future
         name = getattr(fn, "__name__", type(fn).__name__)
         label = f"python {name}"
-        view = View(os.getcwd(), FILE_ADVICE, VARIABLE_ADVICE, self._inputs.sources, self._bundle.import_roots)
-        read = partial(self._read, view)
         if self._shares_interpreters and len(call) <= CALL_BYTES_MAX:
-            return self._dispatcher.submit_call(label, program, name, call, read, partial(self._read_shared, view))
-        return self._dispatcher.submit(label, program, {"name": name, "stdin": self._client.upload(call)}, read)
+            return self._dispatcher.submit_call(label, program, name, call, self._read, self._read_shared)
+        return self._dispatcher.submit(label, program, {"name": name, "stdin": self._client.upload(call)}, self._read)
 
     def map(
         self,
@@ -161,13 +204,15 @@ class Executor(concurrent.futures.Executor):
         if chunksize == 1:
             return super().map(fn, *iterables, timeout=timeout, **options)
 
-        def run_chunk(chunk: list[tuple[Any, ...]]) -> list[T]:
-            return [fn(*args) for args in chunk]
+        # A function at the top of this module would make the host import the whole SDK.
+        def run_chunk(function: Callable[..., T], chunk: list[tuple[Any, ...]]) -> list[T]:
+            return [function(*args) for args in chunk]
 
         run_chunk.__name__ = getattr(fn, "__name__", type(fn).__name__)
         calls = zip(*iterables)
         chunks = iter(lambda: list(itertools.islice(calls, chunksize)), [])
-        return itertools.chain.from_iterable(super().map(run_chunk, chunks, timeout=timeout, **options))
+        results = super().map(run_chunk, itertools.repeat(fn), chunks, timeout=timeout, **options)
+        return itertools.chain.from_iterable(results)
 
     def shutdown(self, wait: bool = True, *, cancel_futures: bool = False) -> None:
         """Accepts no more calls. `cancel_futures` also stops the calls that have started."""
@@ -180,32 +225,62 @@ class Executor(concurrent.futures.Executor):
 
     def _current_program(self) -> Json:
         with self._bundle_lock:
-            version = self._bundle.add_imported_modules()
-            if version != self._uploaded_version:
-                self._code = self._uploader.mount("/code", {"bundle.zip": self._bundle.to_bytes()})
-                self._uploaded_version = version
-            return {**self._program, "mounts": [self._inputs.current(), self._code]}
+            key = (self._bundle.add_imported_modules(), os.getcwd())
+            if key != self._layout_key:
+                self._layout = self._lay_out(key[1])
+                self._layout_key = key
 
-    def _read(self, view: View, output: Output) -> object:
+            [inputs, *code] = self._layout["mounts"]
+            return {**self._program, **self._layout, "mounts": [{**self._inputs.current(), **inputs}, *code]}
+
+    def _lay_out(self, current: str) -> Json:
+        """Returns the fields of the program that give a job the caller's paths. The first mount lacks its tree."""
+        inputs = self._inputs.directory if self._inputs.places or self._data else current
+        root = widen(current, [inputs, *self._bundle.import_path(current)])
+        if not is_below(inputs, root):
+            raise HostMismatch(f"mounts= and data= are in {inputs}; create another executor for {current}")
+
+        bundle, modules = self._bundle.pack(root)
+        settings = {
+            "is_trusted": self._trusts_hosts,
+            "root": root,
+            "current": current,
+            "home": os.path.expanduser("~"),
+            "import_path": self._bundle.import_path(root),
+        }
+        own_files = {f"{WORKER_DIR}/bundle.zip": bundle, f"{WORKER_DIR}/settings": pickle.dumps(settings)}
+        return {
+            "working_dir": working_dir(root),
+            "data": [{"name": name, "destination": os.path.relpath(path, root)} for name, path in self._data],
+            "mounts": [
+                {"path": os.path.normpath(f"/{os.path.relpath(inputs, root)}")},
+                self._uploader.mount("/", {**modules, **own_files}),
+                *self._initializer,
+            ],
+        }
+
+    def _read(self, output: Output) -> object:
         print_streams(output.stdout, output.stderr)
         if failure := output.failure("memory=", "time="):
             raise failure
         if OUTCOME_FILE not in output.files:
             raise JobFailed(f"{output.origin} exited before the function returned")
-        return self._read_outcome(view, output.origin, output.files[OUTCOME_FILE])
+        return self._read_outcome(output.origin, output.files[OUTCOME_FILE])
 
-    def _read_shared(self, view: View, origin: str, record: Record) -> object:
+    def _read_shared(self, origin: str, record: Record) -> object:
         print_streams(record.stdout, record.stderr)
-        return self._read_outcome(view, origin, record.outcome)
+        return self._read_outcome(origin, record.outcome)
 
-    def _read_outcome(self, view: View, origin: str, section: Section) -> object:
+    def _read_outcome(self, origin: str, section: Section) -> object:
         self._inputs.expire()
         remote_traceback = None
         try:
             outcome = ScalarUnpickler(io.BytesIO(section.read())).load()
             if "traceback" in outcome:
                 remote_traceback = RemoteTraceback(for_terminal(f"in {origin}\n{outcome['traceback']}".rstrip()))
-            self._compare(view, origin, rebuild(outcome.get("report"), ()) or [], remote_traceback)
+            self._compare(origin, rebuild(outcome.get("report"), ()) or [], remote_traceback)
+            if "initializer" in outcome:
+                raise JobFailed(f"the initializer failed before {origin}") from remote_traceback
             value = self._decode(outcome)
         except NotData as error:
             raise UnsafeResult(
@@ -217,20 +292,28 @@ class Executor(concurrent.futures.Executor):
         if not self._trusts_hosts and not is_ordinary_exception(value):
             raise JobFailed(f"{origin} raised {type(value).__name__}") from remote_traceback
         if isinstance(value, ModuleNotFoundError):
-            value.msg = f"{value} on the host; name its package in environment=, or its file in mounts="
+            value.msg = f"{value} on the host; {MODULE_ADVICE}"
         raise value from remote_traceback
 
-    def _compare(self, view: View, origin: str, report: list[Any], cause: RemoteTraceback | None) -> None:
+    def _compare(self, origin: str, report: list[Any], cause: RemoteTraceback | None) -> None:
         if cause is not None:
             # The call's own exception says more than these.
             report = [entry for entry in report if entry[0] not in ("written", "module")]
-        differences = view.differences(report)
+        differences = self._view.differences(report)
         if differences and self._is_strict:
             raise HostMismatch(f"{explain(origin, differences)}\nIf that does not matter, set strict=False.") from cause
-        differences += view.warnings(report)
+        differences += self._view.warnings(report) + self._repeated_generators(report)
         if news := [difference for difference in differences if difference not in self._warnings]:
             self._warnings.update(news[: max(0, WARNINGS_REMEMBERED_MAX - len(self._warnings))])
             log.warning("mesh30k: %s", explain(origin, news))
+
+    def _repeated_generators(self, report: list[Any]) -> list[str]:
+        """Returns a warning if the call has drawn from a generator in the same state as an earlier call."""
+        states = {details: name for kind, name, details in report if kind == "generator"}
+        repeated = [name for state, name in states.items() if hash(state) in self._generator_states]
+        if len(self._generator_states) < GENERATOR_STATES_MAX:
+            self._generator_states.update(map(hash, states))
+        return [REPEATED_GENERATOR.format(name) for name in repeated[:1]]
 
     def _decode(self, outcome: Json) -> Any:
         if "data" in outcome:
@@ -245,21 +328,22 @@ def print_streams(stdout: Section, stderr: Section) -> None:
     print_section(stderr, sys.stderr)
 
 
-def print_section(section: Section, stream: TextIO) -> None:
-    is_terminal = hasattr(stream, "isatty") and stream.isatty()
-    for text in codecs.iterdecode(section.chunks(), "utf-8", "replace"):
-        print(for_terminal(text) if is_terminal else text, end="", file=stream)
-
-
 def is_ordinary_exception(value: object) -> bool:
     """Other exceptions would let a host end the caller's program, even with exit code 0."""
     # A class can inherit from both `Exception` and `SystemExit`.
     return isinstance(value, Exception) and not isinstance(value, (SystemExit, KeyboardInterrupt))
 
 
-def data_set(text: str) -> Json:
+def data_set(text: str) -> tuple[str, str]:
+    """Returns the name of a data set, and its path in the job."""
     name, _, path = text.partition(":")
-    return {"name": name, "destination": f"files/{os.path.normpath(path or name)}"}
+    return name, os.path.abspath(path or name)
+
+
+def file_advice(path: str) -> str:
+    if is_below(path, widen(os.getcwd(), [path])):
+        return "name it in mounts="
+    return f"name it in mounts=, and open it as {os.path.basename(path)!r}"
 
 
 def parse_amount(option: str, value: float | str, units: Mapping[str, float]) -> float:

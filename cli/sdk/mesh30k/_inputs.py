@@ -10,25 +10,41 @@ from typing import Any
 
 from ._client import Json
 from ._mounts import Uploader, file_version, walk
-from ._output import HostMismatch
+from ._state import is_below
 
 # Up to this many files are examined for every call. For more, a burst of calls spends a tenth of its time on that.
 ALWAYS_SCANNED_MAX = 20
 PAUSE_PER_SCAN = 10
 
 
+def is_project_directory(path: str) -> bool:
+    """Returns whether `path` is neither a home nor a top-level directory. A host keeps its own files in those."""
+    return path.count("/") > 1 and path != "/var/tmp" and not is_below(os.path.expanduser("~"), path)
+
+
+def widen(root: str, paths: Iterable[str]) -> str:
+    """Returns the directory that has `root`, and those of `paths` that share a project directory with it."""
+    for path in paths:
+        if is_project_directory(common := os.path.commonpath([root, path])):
+            root = common
+    return root
+
+
 class Inputs:
-    """A path inside the current directory keeps its place. Any other path keeps only its last component."""
+    """A path near the current directory keeps its place (see `widen`). Any other path keeps only its last component."""
 
     def __init__(self, uploader: Uploader, mounts: Iterable[str | os.PathLike[str]] | Mapping[Any, str]) -> None:
         self._uploader = uploader
-        self._directory = Path.cwd()
-        self._places = []
-        for source in mounts:
-            path = Path(os.path.abspath(source))
-            default = path.relative_to(self._directory) if path.is_relative_to(self._directory) else path.name
-            self._places.append((mounts[source] if isinstance(mounts, Mapping) else str(default), path))
-        self.sources = {os.path.normpath(place): str(path) for place, path in self._places}
+        current = os.getcwd()
+        names = mounts if isinstance(mounts, Mapping) else dict.fromkeys(mounts, "")
+        #: The local directory that has all places.
+        self.directory = widen(current, (os.path.abspath(name or source) for source, name in names.items()))
+        #: Each local file or directory, by its path in the job.
+        self.places: list[tuple[str, str]] = []
+        for source, name in names.items():
+            path = os.path.abspath(source)
+            default = path if is_below(path, self.directory) else os.path.basename(path)
+            self.places.append((os.path.abspath(name or default), path))
         self._versions: dict[str, object] | None = None
         self._mount: Json = {}
         self._expires_at = 0.0
@@ -39,8 +55,7 @@ class Inputs:
         self._expires_at = 0.0
 
     def current(self) -> Json:
-        if self._places and Path.cwd() != self._directory:
-            raise HostMismatch(f"mounts= is relative to {self._directory}; create another executor for {Path.cwd()}")
+        """Returns the mount of `directory`, at `/`."""
         started_at = time.monotonic()
         if started_at < self._expires_at:
             return self._mount
@@ -48,7 +63,7 @@ class Inputs:
         versions: dict[str, object] = {name: file_version(path.stat()) for name, path in entries.items()}
         pause = (time.monotonic() - started_at) * PAUSE_PER_SCAN if len(entries) > ALWAYS_SCANNED_MAX else 0
         if versions != self._versions:
-            self._mount = self._uploader.mount("/files", entries)
+            self._mount = self._uploader.mount("/", entries)
         # The first call always scans again.
         if self._versions is not None:
             self._expires_at = time.monotonic() + pause
@@ -57,8 +72,8 @@ class Inputs:
 
     def _scan(self) -> dict[str, Path]:
         entries: dict[str, Path] = {}
-        for place, path in self._places:
-            for name, file in walk(place, path, includes_hidden=False):
+        for place, path in self.places:
+            for name, file in walk(os.path.relpath(place, self.directory), Path(path), includes_hidden=False):
                 earlier = entries.setdefault(os.path.normpath(name), file)
                 if earlier != file and not (earlier.is_dir() and file.is_dir()):
                     raise ValueError(f"{earlier} and {file} are both at {name}; use mounts={{source: destination}}")

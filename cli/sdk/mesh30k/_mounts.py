@@ -67,6 +67,14 @@ class Uploader:
         return (EXECUTABLE if status.st_mode & stat.S_IXUSR else FILE) + encode_blob(blob)
 
 
+def working_dir(path: str) -> str | None:
+    """Returns `path` if a job can ask for it as its working directory."""
+    if path != "/" and "\\" not in path and path.isprintable():
+        return path
+    log.warning("mesh30k: a job's directory cannot be %r, so only relative paths mean the same there as here", path)
+    return None
+
+
 def file_version(status: os.stat_result) -> tuple[int, ...]:
     return (status.st_dev, status.st_ino, status.st_size, status.st_ctime_ns)
 

@@ -2,11 +2,13 @@
 
 from __future__ import annotations
 
+import codecs
 import io
 import re
 from collections.abc import Iterator
+from concurrent.futures.process import BrokenProcessPool
 from dataclasses import dataclass
-from typing import IO, Any
+from typing import IO, Any, TextIO
 
 INDEX_BYTES_MAX = 16 << 20
 CHUNK_BYTES = 1 << 20
@@ -26,8 +28,8 @@ def for_terminal(text: str) -> str:
     return shown + "\x1b[0m" if "\x1b" in shown else shown
 
 
-class JobFailed(Exception):
-    """A job could not run, or its process ended without a result."""
+class JobFailed(BrokenProcessPool):
+    """A job could not run, or its process ended without a result. Unlike a process pool, the executor remains usable."""
 
 
 class OutOfMemory(JobFailed, MemoryError):
@@ -65,6 +67,12 @@ class Section:
     def tail(self, size_max: int) -> Section:
         size = min(self.size, size_max)
         return Section(self.archive, self.start + self.size - size, size)
+
+
+def print_section(section: Section, stream: TextIO) -> None:
+    is_terminal = hasattr(stream, "isatty") and stream.isatty()
+    for text in codecs.iterdecode(section.chunks(), "utf-8", "replace"):
+        print(for_terminal(text) if is_terminal else text, end="", file=stream)
 
 
 class Output:

@@ -10,6 +10,7 @@ from __future__ import annotations
 
 import math
 import pickle
+import sys
 import threading
 from collections.abc import Callable, Iterator
 from concurrent.futures import Future
@@ -17,9 +18,9 @@ from dataclasses import dataclass
 from functools import partial
 from typing import Any
 
-from ._client import Json
+from ._client import Client, Json
 from ._dispatcher import Batch, Dispatcher, Part, PendingFuture
-from ._output import Output, Section
+from ._output import Output, Section, print_section
 from ._worker import RECORD_HEADER, SHARED
 
 # A shared call stays in the caller's memory until it has an outcome, so a larger one runs alone.
@@ -48,7 +49,11 @@ class Call(Part):
 
 
 class SharingDispatcher(Dispatcher):
-    """A dispatcher that combines the calls of a batch."""
+    """A dispatcher that combines the calls of a batch, at most `shared_calls_max` in a part."""
+
+    def __init__(self, client: Client, *options: Any, shared_calls_max: int | None = None) -> None:
+        super().__init__(client, *options)
+        self._shared_calls_max = shared_calls_max
 
     def submit_call(
         self,
@@ -77,6 +82,7 @@ class SharingDispatcher(Dispatcher):
     def _divide(self, batch: Batch, calls: list[Call], size: int, earlier_rounds: int) -> list[Part]:
         """Returns parts of at most `size` calls."""
         calls = [call for call in calls if not call.future.cancelled()]
+        size = min(size, self._shared_calls_max or size)
         parts = []
         for start in range(0, len(calls), size):
             group = calls[start : start + size]
@@ -91,6 +97,8 @@ class SharingDispatcher(Dispatcher):
 
     def _read_group(self, batch: Batch, calls: list[Call], earlier_rounds: int, output: Output) -> None:
         """Sets the outcomes of the finished calls, and queues the others again."""
+        # The calls' own streams are in their records, so this has only the host's warnings.
+        print_section(output.stderr, sys.stderr)
         records = read_records(output.stdout)
         finished = 0
         was_interrupted = True

@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import itertools
 import os
+import pickle
 import re
 import sys
 import types
@@ -25,12 +26,23 @@ ABSOLUTE_PATH = r"(?<![\w.])/[^\s'\"]*"
 RECORD_MODULES = ("argparse", "types")
 # The values of these modules have a complete `repr`.
 SCALAR_MODULES = ("datetime", "decimal", "fractions", "pathlib", "re")
+# The generators behind functions such as `random.random`, and the classes of all generators, each by its module.
+DEFAULT_GENERATORS = {"random": "_inst", "numpy.random.mtrand": "_rand", "torch": "default_generator"}
+GENERATOR_CLASSES = {
+    "random": ["Random"],
+    "numpy.random": ["Generator", "RandomState", "BitGenerator", "SeedSequence"],
+    "torch": ["Generator"],
+}
 STANDARD_LIBRARY = os.path.dirname(os.__file__) + "/"
+
+
+def is_below(path: str, directory: str) -> bool:
+    return f"{path}/".startswith(f"{directory.rstrip('/')}/")
 
 
 def is_own_file(file: str) -> bool:
     """Returns whether this is the user's code, as opposed to Python, an installed package or this SDK."""
-    libraries = ("/site-packages/", "/dist-packages/", "/cloudpickle/", "/code/packages/")
+    libraries = ("/site-packages/", "/dist-packages/", "/cloudpickle/")
     prefixes = (STANDARD_LIBRARY, "<frozen", os.path.dirname(__file__) + "/")
     return not file.startswith(prefixes) and not any(library in file for library in libraries)
 
@@ -47,8 +59,29 @@ def nested_code(code: types.CodeType) -> Iterator[types.CodeType]:
             yield from nested_code(constant)
 
 
+def default_generators() -> dict[str, Any]:
+    """Returns the random generators that the imported libraries keep, by module."""
+    found = {module: getattr(sys.modules.get(module), name, None) for module, name in DEFAULT_GENERATORS.items()}
+    return {module: generator for module, generator in found.items() if generator is not None}
+
+
+def generator_classes() -> tuple[Any, ...]:
+    modules = sys.modules
+    return tuple(getattr(modules.get(module), name, ()) for module, names in GENERATOR_CLASSES.items() for name in names)
+
+
+def generator_state(generator: Any) -> bytes:
+    if hasattr(generator, "manual_seed"):
+        return bytes(generator.get_state().tolist())
+    try:
+        return pickle.dumps(generator.getstate() if hasattr(generator, "getstate") else generator)
+    except (NotImplementedError, pickle.PicklingError):
+        # `SystemRandom` has no state.
+        return b""
+
+
 def summarize(root: object, found: Callable[[Any], object] = id) -> str:
-    """Like `repr`, but equal in every process. `found` gets each module, class and function in the value."""
+    """Like `repr`, but equal in every process. `found` gets each module, class, function and random generator in it."""
     visited = itertools.count()
 
     def sample(items: Collection[Any], depth: int) -> str:
@@ -92,6 +125,8 @@ def summarize(root: object, found: Callable[[Any], object] = id) -> str:
         if package in ("builtins", "functools"):
             wrapped = ("__wrapped__", "__func__", "fget", "func", "args", "keywords")
             return kind.__name__ + sample([getattr(value, name) for name in wrapped if hasattr(value, name)], depth)
+        if issubclass(kind, generator_classes()):
+            found(value)
         return "an object"
 
     return text(root, 0)
@@ -109,7 +144,7 @@ def fingerprint(summary: str) -> tuple[int, int]:
 
 
 def matches(summary: str, expected: Sequence[int], job_directories: Sequence[str]) -> bool:
-    """Paths may differ only if the host has derived them from its own directories, as from `__file__`."""
+    """Paths may differ only if the host has derived them from its own directories, such as its home."""
     exact, without_paths = fingerprint(summary)
     is_relocated = any(directory in summary for directory in job_directories)
     return exact == expected[0] or (is_relocated and without_paths == expected[1])

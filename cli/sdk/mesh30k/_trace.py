@@ -14,7 +14,7 @@ from collections.abc import Callable, Mapping
 from contextlib import suppress
 from typing import Any
 
-from ._state import is_own_file
+from ._state import is_below, is_own_file
 
 OBSERVATIONS_MAX = 100_000
 # These describe the machine, and are meant to differ.
@@ -31,18 +31,18 @@ EVENTS = {
 }
 
 
-def is_below(path: str, directory: str) -> bool:
-    return f"{path}/".startswith(f"{directory}/")
-
-
 def visible_names(directory: str) -> list[str]:
     return sorted(name for name in os.listdir(directory) if not name.startswith(".") and name != "__pycache__")
 
 
 class Trace:
-    """Observations, each a kind and a name. `roots` names the directories that are elsewhere for the caller."""
+    """Observations, each a kind and a name. A file is named by its path for the caller, which may start with `~`.
 
-    def __init__(self, roots: Mapping[str, str]) -> None:
+    `directory` is the job's, and `wanted` is its path for the caller. They differ on a host that cannot grant that path.
+    `aliases` has further directories, each with its path for the caller.
+    """
+
+    def __init__(self, directory: str, wanted: str, aliases: Mapping[str, str]) -> None:
         self._watched: list[str] = []
         # A host gives a job one directory for both, but only the files in TMPDIR are meant to be discarded.
         if os.environ["HOME"] == os.environ["TMPDIR"]:
@@ -56,11 +56,14 @@ class Trace:
         # These lead to the host's own directories below /tmp, such as a data set.
         self._mount_points = {f"{top}/{name}" for top in self._watched for name in os.listdir(top)}
         self._known_files: set[str] = set()
-        self._roots = {**roots, "home": os.environ["HOME"]}
+        self._directory = directory
+        self._wanted = wanted
+        self._aliases = {**aliases, directory: wanted.rstrip("/"), os.environ["HOME"]: "~"}
         cache = os.environ.get("XDG_CACHE_HOME") or os.environ["TMPDIR"]
         self._ignored = (os.environ["TMPDIR"], cache, sys.prefix, sys.base_prefix, *SYSTEM_DIRECTORIES)
-        self.directories = [os.path.dirname(roots["work"]), os.environ["HOME"], os.environ["TMPDIR"]]
-        self._seen: set[tuple[str, str]] = set()
+        #: The directories whose paths differ from the caller's.
+        self.directories = [*(path for path in self._aliases if path != wanted), os.environ["TMPDIR"]]
+        self._seen: set[tuple[str, str, str]] = set()
 
     def install(self) -> None:
         """Observes this interpreter from now on."""
@@ -82,9 +85,21 @@ class Trace:
         if path is None and is_own_file(calling_file(lambda module: "importlib" in module)):
             self.add("module", name)
 
-    def add(self, kind: str, name: str) -> None:
+    def add(self, kind: str, name: str, path: str = "") -> None:
         if len(self._seen) < OBSERVATIONS_MAX:
-            self._seen.add((kind, name))
+            self._seen.add((kind, name, path))
+
+    def add_file(self, kind: str, path: str) -> None:
+        start = "/" if os.path.isabs(path) else os.getcwd()
+        # A relative path may lead out of the job's directory.
+        name = self._for_caller(os.path.normpath(path)) if start == "/" else f"{self._for_caller(start)}/{path}"
+        self.add(kind, os.path.normpath(name), os.path.normpath(os.path.join(start, path)))
+
+    def _for_caller(self, path: str) -> str:
+        for directory, alias in self._aliases.items():
+            if is_below(path, directory):
+                return alias + path.removeprefix(directory)
+        return path
 
     def add_command(self, command: str) -> None:
         """Another program cannot be traced, so this assumes that it uses the paths and variables that it is given."""
@@ -93,20 +108,20 @@ class Trace:
                 self.add("variable", name)
         for word in re.findall(r"[^\s'\"=<>|;&(),]+", command):
             if "*" in word and re.search(r"\w", word):
-                self.add("listed", os.path.abspath(os.path.expanduser(os.path.dirname(word.partition("*")[0]))))
+                self.add_file("listed", os.path.expanduser(os.path.dirname(word.partition("*")[0])))
             else:
-                self.add("missing", os.path.abspath(os.path.expanduser(word)))
+                self.add_file("missing", os.path.expanduser(word))
 
     def take(self) -> list[tuple[str, str, Any]]:
         """Returns the observations since the last call that may differ for the caller, each with its details."""
         self._add_new_files()
         seen, self._seen = self._seen, set()
         report: list[tuple[str, str, Any]] = []
-        for kind, name in sorted(seen):
+        for kind, name, path in sorted(seen):
             if kind == "module" or (kind == "variable" and name not in os.environ):
                 report.append((kind, name, None))
             elif kind != "variable":
-                report += self._examine(kind, name)
+                report += self._examine(kind, name, path)
         return report
 
     def _add_new_files(self) -> None:
@@ -119,26 +134,27 @@ class Trace:
                 directories[:] = (name for name in directories if not name.startswith("."))
                 for path in {f"{parent}/{name}" for name in files if not name.startswith(".")} - self._known_files:
                     self._known_files.add(path)
-                    self.add("written", path)
+                    self.add_file("written", path)
 
-    def _examine(self, kind: str, path: str) -> list[tuple[str, str, Any]]:
-        root = next((root for root, directory in self._roots.items() if is_below(path, directory)), None)
-        if root is None and any(is_below(path, directory) for directory in self._ignored):
+    def _examine(self, kind: str, name: str, path: str) -> list[tuple[str, str, Any]]:
+        is_callers = is_below(name, self._wanted) or name != path
+        if not is_callers and any(is_below(path, directory) for directory in self._ignored):
             return []
-        # Such a path began with `..`.
-        if root is None and is_below(path, self.directories[0]):
-            root = "code" if is_below(path, f"{self.directories[0]}/code") else "work"
-        name = os.path.relpath(path, self._roots[root]) if root in self._roots else path
         # Libraries keep their settings and caches there.
-        if root == "home" and name.startswith(".") and name != ".":
+        if name.startswith("~/."):
             return []
+
         if kind == "written":
-            return [(kind, name, (root, None))] if root != "work" and os.path.isfile(path) else []
+            return [(kind, name, None)] if not is_below(path, self._directory) and os.path.isfile(path) else []
         if kind == "listed":
             with suppress(OSError):
-                return [(kind, name, (root, visible_names(path)))]
-            return [(kind, name, (root, []))]
-        return [] if os.path.lexists(path) and os.access(path, os.R_OK) else [(kind, name, (root, None))]
+                return [(kind, name, visible_names(path))]
+        elif os.path.lexists(path) and os.access(path, os.R_OK):
+            return []
+
+        if self._directory != self._wanted != "/" and name == path and is_below(name, self._wanted):
+            return [("moved", name, None)]
+        return [(kind, name, [] if kind == "listed" else None)]
 
     def _observed(self, function: Callable[..., Any]) -> Callable[..., Any]:
         def observed(path: Any, *args: Any, **options: Any) -> Any:
@@ -163,7 +179,7 @@ class Trace:
     def _add_path(self, kind: str, path: Any) -> None:
         if isinstance(path, (str, bytes, os.PathLike)) and is_for_the_job(sys._getframe()):
             with suppress(OSError):
-                self.add(kind, os.path.abspath(os.fsdecode(path)))
+                self.add_file(kind, os.fsdecode(path))
 
 
 def call(function: Callable[..., Any], args: Any, kwargs: Any) -> Any:

@@ -6,12 +6,13 @@ from __future__ import annotations
 
 import importlib.util
 import os
-from collections.abc import Iterable, Mapping, Sequence
-from dataclasses import dataclass, field
+from collections.abc import Callable, Iterable, Sequence
+from dataclasses import dataclass
 from typing import Any
 
 from ._output import for_terminal
-from ._trace import is_below, visible_names
+from ._state import is_below
+from ._trace import visible_names
 
 DIFFERENCES_SHOWN_MAX = 10
 # These change results without being read by the user's code, and are never secret.
@@ -29,12 +30,10 @@ def inherited_variables() -> dict[str, str]:
 class View:
     """The caller's side of a job. The advice says how to send a file and a variable."""
 
-    directory: str
-    file_advice: str
+    file_advice: Callable[[str], str]
     variable_advice: str
-    #: The local path of each mount, by its path in the job.
-    mounts: Mapping[str, str] = field(default_factory=dict)
-    import_roots: Sequence[str] = ()
+    #: The paths at which the job has files from elsewhere, on purpose.
+    replaced: Sequence[str] = ()
 
     def differences(self, report: Iterable[Sequence[Any]]) -> list[str]:
         differences = []
@@ -44,17 +43,15 @@ class View:
             # With a dot, `find_spec` would import the parent package.
             elif kind == "module" and name.isidentifier() and importlib.util.find_spec(name):
                 differences.append(f"the module {name} is missing there; name it in environment= or mounts=")
-            elif kind == "global":
-                differences.append(f"{name} is {details} there, but has another value here; pass it as an argument")
             elif kind == "shared":
                 differences.append(f"it changed its copy of a shared {name}; return the values instead")
             elif kind == "written":
-                path = f"~/{name}" if details[0] == "home" else name
-                differences.append(f"its change to {path} is lost; return the data, or write to $TMPDIR")
-            elif kind in ("missing", "listed"):
-                root, names = details
-                for path in self._local_paths(root, name):
-                    differences += (f"{file} is missing there; {self.file_advice}" for file in unseen(path, names))
+                differences.append(f"its change to {name} is lost; return the data, or write to $TMPDIR")
+            elif kind == "moved" and os.path.exists(name):
+                differences.append(f"this host cannot give a job the path {name}; use a relative path")
+            elif kind in ("missing", "listed") and not any(is_below(name, path) for path in self.replaced):
+                for file in unseen(os.path.expanduser(name), details):
+                    differences.append(f"{file} is missing there; {self.file_advice(file)}")
         return differences
 
     def warnings(self, report: Iterable[Sequence[Any]]) -> list[str]:
@@ -63,17 +60,11 @@ class View:
         for kind, name, details in report:
             if kind == "version":
                 warnings.append(f"{name} is version {details[0]} there, and {details[1]} here; pin it in environment=")
+            elif kind == "global":
+                warnings.append(f"{name} is {details} there, but has another value here; pass it as an argument")
             elif kind == "variable at import":
                 warnings += self.differences([("variable", name, None)])
         return warnings
-
-    def _local_paths(self, root: str | None, name: str) -> list[str]:
-        if root == "work":
-            for place, source in self.mounts.items():
-                if is_below(name, place):
-                    return [source + name.removeprefix(place)]
-        roots = {"work": [self.directory], "home": [os.path.expanduser("~")], "code": self.import_roots, None: ["/"]}
-        return [os.path.normpath(os.path.join(directory, name)) for directory in roots[root]]
 
 
 def unseen(path: str, names: Sequence[str] | None) -> list[str]:

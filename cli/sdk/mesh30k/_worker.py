@@ -22,10 +22,14 @@ from contextlib import suppress
 from typing import IO, Any
 
 from ._data import NotData, flatten
-from ._state import matches, shorten, summarize
+from ._state import default_generators, generator_classes, generator_state, is_below, matches, shorten, summarize
 from ._trace import Trace, call
 
+# The job's directory has the caller's path. The worker removes this one from it, and adds the outcome at the end.
+WORKER_DIR = ".mesh30k-worker"
 OUTCOME_FILE = "mesh30k-outcome"
+# The directory of the zip file that stands for the caller's `/`.
+MODULES_DIR = "modules"
 # The argument of a part whose stdin is a sequence of calls, each pickled a second time.
 SHARED = "shared"
 # A record starts with the sizes of a call's stdout, stderr and outcome, which follow it.
@@ -33,6 +37,7 @@ RECORD_HEADER = struct.Struct("<QQQ")
 # The last record of a worker that has not started the next call.
 END_RECORD = RECORD_HEADER.pack(0, 0, 0)
 # A worker starts no further call after this time or this much output, so that results arrive and the rest can spread.
+# After a slower start, it works for as long as that took.
 SHARED_SECONDS_MAX = 2.0
 SHARED_BYTES_MAX = 16 << 20
 # What the interpreter tells its watchdog, and for how many seconds it may then be silent. Loading imports packages.
@@ -41,70 +46,95 @@ CALLING = b"c"
 PROGRESS = b"p"
 SECONDS_MAX = {LOADING: 60.0, CALLING: 1.0}
 
+Report = list[tuple[str, str, Any]]
+
 
 def main() -> None:
-    is_trusted = sys.argv[1] == "pickle"
-    is_shared = sys.argv[2:] == [SHARED]
+    is_shared = sys.argv[1:] == [SHARED]
     del sys.argv[1:]
-    # The function gets a directory of its own, so that no name in it is reserved.
-    path = os.path.abspath(os.path.join("out", OUTCOME_FILE))
-    os.makedirs("files", exist_ok=True)
-    os.chdir("files")
-    sys.path.append(os.getcwd())
-    # Importing a mounted module must not count as a change of the directory.
-    sys.dont_write_bytecode = True
-    runner = Runner(is_trusted)
+    files = {}
+    for name in os.listdir(WORKER_DIR):
+        with open(f"{WORKER_DIR}/{name}", "rb") as file:
+            files[name] = file.read() if name != "bundle.zip" else b""
+        os.remove(file.name)
+    os.rmdir(WORKER_DIR)
+
+    path = os.path.abspath(OUTCOME_FILE)
+    runner = Runner(files.get("initializer"), **pickle.loads(files["settings"]))
     if is_shared:
         watch(lambda announce: run_shared(announce, runner))
         return
+
     outcome = runner.run(sys.stdin.buffer, lambda: None)
-    with open(path, "wb") as file:
-        pickle.dump(outcome, file)
+    with open(path, "wb") as target:
+        pickle.dump(outcome, target)
+
+
+class InitializerFailed(Exception):
+    """The cause is the initializer's exception."""
 
 
 class Runner:
-    """Runs calls (_pickling.py). Each outcome has a report of what may differ from a local call (_view.py)."""
+    """Runs calls (_pickling.py). Each outcome has a report of what may differ from a local call (_view.py).
 
-    def __init__(self, is_trusted: bool) -> None:
+    The paths are the caller's. `root` is the path that the job has asked for, and `home` is the caller's home directory.
+    """
+
+    def __init__(
+        self, initializer: bytes | None, is_trusted: bool, root: str, current: str, home: str, import_path: list[str]
+    ) -> None:
+        self._initializer = initializer
         self._is_trusted = is_trusted
-        self._directory = os.getcwd()
-        self._inputs = self._files = list_files(self._directory)
+        self._root = os.getcwd()
+        self._current = self._on_host(current, root)
+        os.makedirs(self._current, exist_ok=True)
+        os.chdir(self._current)
+        self._inputs = self._files = list_files(self._root)
+
+        zipped = f"{sys.path[0]}/{MODULES_DIR}"
+        sys.path[1:1] = (self._on_host(path, root) if is_below(path, root) else zipped + path for path in import_path)
+        sys.path.append(self._current)
+        # Importing a module must not count as a change of the directory.
+        sys.dont_write_bytecode = True
+
+        self._trace = Trace(self._root, root, {zipped: ""})
+        if root != home and is_below(root, home):
+            link = os.path.expanduser(f"~/{os.path.relpath(root, home)}")
+            with suppress(OSError):
+                os.makedirs(os.path.dirname(link), exist_ok=True)
+                os.symlink(self._root, link)
+
         # As they were before the first call that could change them.
         self._globals: dict[tuple[str, str], str] = {}
-        self._trace = Trace({"work": self._directory, "code": sys.path[0]})
+        # The globals of the functions that were pickled by value, and those among them that the initializer has used.
+        self._namespaces: dict[object, dict[str, Any]] = {}
+        vars(sys.modules["__main__"])["namespaces"] = self._namespaces
+        self._initialized: list[tuple[dict[str, Any], str]] = []
+        # What the initializer has seen concerns every call.
+        self._common_report: Report = []
+        # The random generators that no call has had yet.
+        self._new_generators: list[Any] = []
+        self._is_first_call = True
         self._trace.install()
 
     def run(self, pickled: IO[bytes], loaded: Callable[[], object]) -> dict[str, Any]:
-        report: list[tuple[str, str, Any]] = []
+        report: Report = []
         try:
-            unpickler = pickle.Unpickler(pickled)
-            function, args, kwargs = unpickler.load()
-            fingerprints, versions, shared = unpickler.load()
-            del unpickler
-            for (module, name), expected in fingerprints.items():
-                summary = self._summarize_global(module, name)
-                if summary is not None and not matches(summary, expected, self._trace.directories):
-                    report.append(("global", f"{module}.{name}", shorten(summary)))
-            # A module often reads variables that this call does not use. The fingerprints cover those that it does.
-            for kind, name, details in self._trace.take():
-                report.append(("variable at import" if kind == "variable" else kind, name, details))
-            checksums = list(map(checksum, shared))
-            loaded()
-            outcome = encode(call(function, args, kwargs), self._is_trusted)
-            for array, before in zip(shared, checksums):
-                if checksum(array) != before:
-                    report.append(("shared", f"{type(array).__name__} of shape {tuple(array.shape)}", None))
-            for package, expected in versions.items():
-                version = str(getattr(sys.modules.get(package), "__version__", expected))
-                if version != expected:
-                    report.append(("version", package, (version, str(expected))))
+            self._initialize()
+            outcome = encode(self._call(pickled, loaded, report), self._is_trusted)
+        except InitializerFailed:
+            outcome = {"initializer": "failed", "traceback": traceback.format_exc()}
         except BaseException as error:
             outcome = {**encode_exception(error, self._is_trusted), "traceback": traceback.format_exc()}
-        self._files = list_files(self._directory)
+
+        self._files = list_files(self._root)
         for path in sorted({path for path, _ in self._files.items() ^ self._inputs.items()}):
             if "/__pycache__" not in path:
-                report.append(("written", os.path.relpath(path, self._directory), ("work", None)))
-        return {**outcome, "report": flatten(report + self._trace.take())}
+                report.append(("written", os.path.relpath(path, self._current), None))
+            # The host would return the file, which the caller does not read. No further call follows.
+            with suppress(OSError):
+                os.remove(path)
+        return {**outcome, "report": flatten(self._common_report + report + self._trace.take())}
 
     def is_unchanged(self) -> bool:
         """Returns whether the working directory is as it was at first.
@@ -112,8 +142,71 @@ class Runner:
         Deleting a call's files would not do, because the imported modules may remember them.
         """
         with suppress(OSError):
-            return os.getcwd() == self._directory and self._files == self._inputs
+            return os.getcwd() == self._current and self._files == self._inputs
         return False
+
+    def _on_host(self, path: str, root: str) -> str:
+        return os.path.normpath(os.path.join(self._root, os.path.relpath(path, root)))
+
+    def _initialize(self) -> None:
+        if self._initializer is None:
+            return
+
+        self._common_report = []
+        try:
+            function, args, kwargs, _, _ = self._load(io.BytesIO(self._initializer), self._common_report)
+            call(function, args, kwargs)
+        except BaseException as error:
+            raise InitializerFailed from error
+        finally:
+            self._common_report += self._trace.take()
+        self._initializer = None
+        self._initialized = [(namespace, name) for namespace in self._namespaces.values() for name in namespace]
+
+    def _load(self, pickled: IO[bytes], report: Report) -> tuple[Any, Any, Any, dict[str, str], list[Any]]:
+        """Returns a call's function and arguments, the versions of its packages, and its shared arrays."""
+        # The pickle has the caller's values of these, which the initializer has not set.
+        initialized = [(namespace, name, namespace[name]) for namespace, name in self._initialized if name in namespace]
+        unpickler = pickle.Unpickler(pickled)
+        function, args, kwargs = unpickler.load()
+        fingerprints, versions, shared, generators = unpickler.load()
+        for namespace, name, value in initialized:
+            namespace[name] = value
+        self._new_generators += generators
+
+        for (module, name), expected in fingerprints.items():
+            summary = self._summarize_global(module, name)
+            if summary is not None and not matches(summary, expected, self._trace.directories):
+                report.append(("global", f"{module}.{name}", shorten(summary)))
+        # A module often reads variables that this call does not use. The fingerprints cover those that it does.
+        for kind, name, details in self._trace.take():
+            report.append(("variable at import" if kind == "variable" else kind, name, details))
+        return function, args, kwargs, versions, shared
+
+    def _call(self, pickled: IO[bytes], loaded: Callable[[], object], report: Report) -> object:
+        function, args, kwargs, versions, shared = self._load(pickled, report)
+        checksums = list(map(checksum, shared))
+        if self._is_first_call:
+            self._new_generators += default_generators().values()
+            self._is_first_call = False
+        generators = [(generator, generator_state(generator)) for generator in self._new_generators]
+        self._new_generators = []
+
+        loaded()
+        value = call(function, args, kwargs)
+
+        # The caller finds out whether other calls have drawn from the same state.
+        for generator, before in generators:
+            if generator_state(generator) != before:
+                report.append(("generator", type(generator).__name__, (zlib.crc32(before), zlib.adler32(before))))
+        for array, crc in zip(shared, checksums):
+            if checksum(array) != crc:
+                report.append(("shared", f"{type(array).__name__} of shape {tuple(array.shape)}", None))
+        for package, expected in versions.items():
+            version = str(getattr(sys.modules.get(package), "__version__", expected))
+            if version != expected:
+                report.append(("version", package, (version, str(expected))))
+        return value
 
     def _summarize_global(self, module: str, name: str) -> str | None:
         if (module, name) not in self._globals:
@@ -124,7 +217,9 @@ class Runner:
                 return None
             for word in name.split("."):
                 value = getattr(value, "__dict__", {}).get(word)
-            self._globals[module, name] = summarize(value)
+            found: list[Any] = []
+            self._globals[module, name] = summarize(value, found.append)
+            self._new_generators += (item for item in found if issubclass(type(item), generator_classes()))
         return self._globals[module, name]
 
 
@@ -172,10 +267,11 @@ def run_shared(announce: Callable[[bytes], object], runner: Runner) -> None:
     calls = open(os.dup(0), "rb")
     records = open(os.dup(1), "wb")
     os.dup2(os.open(os.devnull, os.O_RDONLY), 0)
-    streams = [capture(1, "../stdout"), capture(2, "../stderr")]
+    streams = [capture(1), capture(2)]
     flush_c_streams = importlib.import_module("ctypes").CDLL(None).fflush
     pid = os.getpid()
     sys.meta_path.insert(0, ImportAnnouncer(announce))
+    started_at = time.monotonic()
     deadline = None
     written_bytes = 0
     while calls.peek(1):
@@ -192,7 +288,7 @@ def run_shared(announce: Callable[[bytes], object], runner: Runner) -> None:
         announce(LOADING)
         written_bytes += sum(map(len, fields))
         # The first call does not count, because it pays for the imports.
-        deadline = deadline or time.monotonic() + SHARED_SECONDS_MAX
+        deadline = deadline or time.monotonic() + max(SHARED_SECONDS_MAX, time.monotonic() - started_at)
         if time.monotonic() > deadline or written_bytes > SHARED_BYTES_MAX or not runner.is_unchanged():
             break
     records.write(END_RECORD)
@@ -201,8 +297,8 @@ def run_shared(announce: Callable[[bytes], object], runner: Runner) -> None:
     announce(b".")
 
 
-def capture(descriptor: int, path: str) -> IO[bytes]:
-    file = open(path, "a+b", buffering=0)
+def capture(descriptor: int) -> IO[bytes]:
+    file = open(f"{os.path.dirname(sys.path[0])}/.stream-{descriptor}", "a+b", buffering=0)
     os.dup2(file.fileno(), descriptor)
     return file
 

@@ -5,6 +5,7 @@ benchmarks come back. The host evaluates the Snakefile again, and the job fails 
 A rule with `container:` runs only its shell command, in that image.
 """
 
+import importlib.metadata
 import json
 import math
 import os
@@ -22,20 +23,21 @@ from snakemake_interface_executor_plugins.executors.base import SubmittedJobInfo
 from snakemake_interface_executor_plugins.executors.remote import RemoteExecutor
 from snakemake_interface_executor_plugins.settings import CommonSettings, DeploymentMethod, ExecutorSettingsBase
 
+import mesh30k
 from mesh30k import HostMismatch, JobFailed, Refused
 from mesh30k._client import Client, Json
 from mesh30k._dispatcher import Dispatcher
-from mesh30k._executor import print_section
-from mesh30k._mounts import Uploader, stays_at_home, walk
-from mesh30k._output import CHUNK_BYTES, Output
+from mesh30k._environment import Source, editable_packages, find_command, own_packages, prepare_environment
+from mesh30k._mounts import Uploader, stays_at_home, walk, working_dir
+from mesh30k._output import CHUNK_BYTES, Output, for_terminal, print_section
 from mesh30k._state import fingerprint, nested_code, summarize
 from mesh30k._view import View, explain, inherited_variables
 
-from ._command import find_command, unpack
-from ._container import WORK_DIR, Images, check_supported, command_line
+from ._command import unpack
+from ._container import Images, as_workflow_output, check_supported, command_line
+from ._host import CODE_DIR
 from ._job import describe, key
 from ._listing import list_workflow
-from ._software import software
 
 # The limit covers all processes of a job, and one of them is Snakemake itself.
 SNAKEMAKE_MEMORY_BYTES = 256 << 20
@@ -63,7 +65,7 @@ class ExecutorSettings(ExecutorSettingsBase):
 
     environment: Optional[str] = field(
         default=None,
-        metadata={"help": "The rules' packages: a requirements file, or a conda file that also lists snakemake."},
+        metadata={"help": "The rules' packages: a requirements file, or a conda file with snakemake. Default: yours."},
     )
     hosts: Optional[str] = field(
         default=None, metadata={"help": "Member names or node ids, separated by commas. Default: every member."}
@@ -93,15 +95,16 @@ class Executor(RemoteExecutor):
         self._keeps_names = settings.keep_names
         try:
             find_command()
-            environment, code = software(settings.environment)
             self._client = Client()
             hosts = self._client.resolve_hosts(settings.hosts.split(",") if settings.hosts else [], "--mesh30k-hosts")
             self._uploader = Uploader(self._client)
+            packages = prepare_environment(environment_source(settings.environment))
             self._program = {
-                "args": ["python3", "code/host.py"],
+                "args": ["python3", f"{CODE_DIR}/host.py"],
+                "working_dir": working_dir(os.getcwd()),
                 "env": {name: value for name, value in inherited_variables().items() if name not in self.envvars()},
-                "mounts": [self._uploader.mount("/code", code)],
-                "environment": self._client.resolve_environment(environment),
+                "mounts": [self._uploader.mount(f"/{CODE_DIR}", host_code(packages["editable"]))],
+                "environment": packages["environment"],
                 "needs_network": settings.allow_network,
             }
         except (OSError, Refused, ValueError) as error:
@@ -117,10 +120,10 @@ class Executor(RemoteExecutor):
                 job.container_img.pull()
 
     def get_python_executable(self) -> str:
-        return "python3 ../code/checked.py"
+        return 'python3 "$MESH30K_CHECKED"'
 
     def additional_general_args(self) -> str:
-        # Without this, the job would use the absolute path of the workflow on this machine.
+        # Some hosts cannot give a job the absolute path of the workflow.
         return "--directory ."
 
     def get_job_args(self, job: Any) -> str:
@@ -167,6 +170,7 @@ class Executor(RemoteExecutor):
         for name in relative_paths(file for file in files if not os.path.isabs(file)):
             inputs.update(walk(name, Path(name), includes_hidden=True))
         request = {
+            "root": str(root),
             "command": self.format_job_exec(job),
             "outputs": outputs,
             "logs": logs,
@@ -177,7 +181,7 @@ class Executor(RemoteExecutor):
         part = {
             "name": job.name,
             "stdin": self._client.upload(json.dumps(request).encode()),
-            "mounts": [self._sources, self._uploader.mount("/workflow", inputs)],
+            "mounts": [self._sources, self._uploader.mount("/", staged(inputs))],
         }
         program = {**self._program, "resources": resource_request(job)}
         store = partial(self._finish, Declared(root, outputs, logs, self._is_used(members)))
@@ -198,7 +202,8 @@ class Executor(RemoteExecutor):
         program = {
             "args": [executable],
             "env": {**variables, **self._program["env"]},
-            "mounts": [{**self._sources, "path": f"/{WORK_DIR}"}],
+            "working_dir": self._program["working_dir"],
+            "mounts": [self._container_sources],
             "outputs": "project",
             "environment": image["environment"],
             "needs_network": self._program["needs_network"],
@@ -208,7 +213,7 @@ class Executor(RemoteExecutor):
             "name": job.name,
             "stdin": self._client.upload(b""),
             "args": args,
-            "mounts": [self._uploader.mount(f"/{WORK_DIR}", entries)],
+            "mounts": [self._uploader.mount("/", entries)],
         }
         store = partial(self._finish_in_container, Declared(root, outputs, logs, self._is_used([job])))
         return self._dispatcher.submit(f"snakemake {job.name}", program, part, store)
@@ -240,25 +245,30 @@ class Executor(RemoteExecutor):
 
     def _finish_in_container(self, declared: Declared, output: Output) -> None:
         def is_declared(name: str) -> bool:
-            return any(Path(name).is_relative_to(Path(WORK_DIR, path)) for path in declared.outputs + declared.logs)
+            return any(Path(name).is_relative_to(path) for path in declared.outputs + declared.logs)
 
         print_section(output.stdout, sys.stdout)
-        if links := [name.removeprefix(f"{WORK_DIR}/") for name in output.links if is_declared(name)]:
-            self._store_result(replace(declared, outputs=[]), output)
+        links = [name for name in output.links if is_declared(name)]
+        lost = [name for name in output.files if not is_declared(name)]
+        with as_workflow_output(output, is_declared) as renamed:
+            self._store_result(replace(declared, outputs=[]) if links else declared, renamed)
+        if links:
             raise JobFailed(f"{output.origin} cannot return the links {links!r}; write copies")
-        self._store_result(declared, output)
         # Programs report their progress there, and no Snakemake on the host adds its own.
         print_section(output.stderr, sys.stderr)
-        lost = [name.removeprefix(f"{WORK_DIR}/") for name in output.files if not is_declared(name)]
         if lost:
             warnings = [f"its change to {name} is lost; declare it as an output" for name in lost]
             self.logger.warning(f"mesh30k: {explain(output.origin, warnings)}")
 
     def _finish(self, declared: Declared, output: Output) -> None:
         print_section(output.stdout, sys.stdout)
+        # The host's own warnings precede Snakemake's messages, which only a failure shows.
+        for line in next(output.stderr.chunks(), b"").decode(errors="replace").splitlines()[:1]:
+            if line.startswith("mesh30k: warning: "):
+                self.logger.warning(for_terminal(line))
         trace = output.files.get("trace.jsonl")
         report = [*map(json.loads, trace.read().splitlines())] if trace else []
-        view = View(str(declared.root), FILE_ADVICE, VARIABLE_ADVICE)
+        view = View(lambda _: FILE_ADVICE, VARIABLE_ADVICE)
         # An undeclared file is often only temporary.
         warnings = view.differences(entry for entry in report if entry[0] == "written")
         warnings += (f"{name} {NOT_SENT}" for kind, name, _ in report if kind == "placeholder")
@@ -282,11 +292,43 @@ class Executor(RemoteExecutor):
 
     @cached_property
     def _sources(self) -> Json:
+        return self._uploader.mount("/", staged(self._source_files()))
+
+    @cached_property
+    def _container_sources(self) -> Json:
+        return self._uploader.mount("/", self._source_files())
+
+    def _source_files(self) -> dict[str, Path]:
         """Snakemake lists every file that is in git or beside a script. Secrets, such as `.env`, stay here."""
         configs = {os.path.relpath(file) for file in self.workflow.configfiles}
         needed = {self.snakefile, *configs}
         visible = {name for name in self.dag.get_sources() if is_source(Path(name))}
-        return self._uploader.mount("/workflow", {name: Path(name) for name in relative_paths(needed | visible)})
+        return {name: Path(name) for name in relative_paths(needed | visible)}
+
+
+def environment_source(file: str | None) -> Source:
+    """A conda file has its own Snakemake. Requirements get this one."""
+    if file is None:
+        return own_packages()
+    if Path(file).suffix in (".yml", ".yaml"):
+        return file
+    return [Path(file).read_text("utf-8"), f"snakemake=={importlib.metadata.version('snakemake')}"]
+
+
+def host_code(editable: list[str]) -> dict[str, Path]:
+    plugin = Path(__file__).parent
+    sdk = Path(mesh30k.__file__).parent
+    files = {"host.py": plugin / "_host.py", "checked.py": plugin / "_checked.py"}
+    for module in (plugin / "_job.py", sdk / "_state.py", sdk / "_trace.py"):
+        files[f"mesh30k_worker/{module.name}"] = module
+    for package in editable_packages(editable):
+        files.update(walk(f"packages/{package.name}", package, includes_hidden=False))
+    return files
+
+
+def staged(files: dict[str, Path]) -> dict[str, Path]:
+    """A job's `out/` starts empty, so the workflow's own one waits elsewhere (_host.py)."""
+    return {f"{CODE_DIR}/{name}" if Path(name).parts[0] == "out" else name: file for name, file in files.items()}
 
 
 def is_source(file: Path) -> bool:
@@ -306,8 +348,8 @@ def denied_files(root: Path, logs: list[str], output: Output) -> list[str]:
     text = b"\n".join(section.tail(CHUNK_BYTES).read() for section in sections).decode(errors="replace")
     lines = [line for line in text.splitlines() if "Permission denied" in line]
     words = (word.strip() for line in lines for word in re.split("[:'\"‘’]", line))
-    names = (word.partition("/workflow/")[2] if os.path.isabs(word) else word for word in words)
-    return [name for name in names if name and os.path.exists(root / name)]
+    names = (word.removeprefix(f"{root}/") for word in words)
+    return [name for name in names if name and not os.path.isabs(name) and os.path.exists(root / name)]
 
 
 def relative_paths(files: Iterable[Any]) -> list[str]:

@@ -10,17 +10,17 @@ from pathlib import Path
 from typing import Any
 
 from mesh30k_worker._job import describe, key
-from mesh30k_worker._state import matches, nested_code, shorten, summarize
+from mesh30k_worker._state import is_below, matches, nested_code, shorten, summarize
 from mesh30k_worker._trace import Trace
 from snakemake.cli import main
 from snakemake.dag import DAG
 from snakemake.executors import local
 from snakemake_interface_common.exceptions import WorkflowError
 
-ROOT = Path(__file__).resolve().parents[1]
-REQUEST = json.loads((ROOT / "request.json").read_text())
-POSITIONS = {str(ROOT / "workflow" / entry[0]): index for index, entry in enumerate(REQUEST["listing"])}
-TRACE = Trace({"work": str(ROOT / "workflow")})
+REQUEST = json.loads(Path(__file__).with_name("request.json").read_text())
+WORKFLOW = Path(REQUEST["directory"])
+POSITIONS = {str(WORKFLOW / entry[0]): index for index, entry in enumerate(REQUEST["listing"])}
+TRACE = Trace(str(WORKFLOW), REQUEST["root"], {})
 scandir, listdir, run_single_job = os.scandir, os.listdir, local.Executor.run_single_job
 
 
@@ -77,7 +77,7 @@ if __name__ == "__main__":
     os.scandir = OrderedScan
     os.listdir = lambda path=".": sorted(listdir(path), key=lambda name: position(path, name))
     local.Executor.run_single_job = run_checked
-    local.Executor.get_python_executable = lambda _: shlex.join([sys.executable, str(ROOT / "code/checked.py")])
+    local.Executor.get_python_executable = lambda _: shlex.join([sys.executable, __file__])
     # After a checkpoint, Snakemake would pull the images of other jobs. A job with an image never runs this program.
     DAG.pull_container_imgs = lambda *_, **__: None
     # The command line starts with `-m snakemake`.
@@ -85,9 +85,10 @@ if __name__ == "__main__":
     try:
         main()
     finally:
-        with open(ROOT / "out/trace.jsonl", "a") as report:
+        with open(Path(__file__).with_name("trace.jsonl"), "a") as report:
             for kind, name, details in TRACE.take():
-                if kind == "variable" or details[0] != "work" or name.startswith(".."):
+                relative = os.path.relpath(name, REQUEST["root"])
+                if kind in ("variable", "moved") or not is_below(name, REQUEST["root"]):
                     print(json.dumps([kind, name, details]), file=report, flush=True)
-                elif os.path.isfile(ROOT / "workflow" / name):
-                    print(json.dumps(["placeholder", name, None]), file=report, flush=True)
+                elif os.path.isfile(WORKFLOW / relative):
+                    print(json.dumps(["placeholder", relative, None]), file=report, flush=True)

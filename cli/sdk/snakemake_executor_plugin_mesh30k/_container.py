@@ -1,16 +1,18 @@
 # Rules with `container:`. Most images have no Python, so the job runs only the rule's shell command, without Snakemake.
 
+import copy
 import os
+import struct
+import tempfile
+from collections.abc import Callable, Iterable, Iterator
+from contextlib import contextmanager
 from typing import Any
 
 from snakemake.shell import shell
 
 from mesh30k._client import Client, Json
-
-from ._command import run_task_command
-
-# The job's directory has the name below which `mesh30k task unpack` looks for files.
-WORK_DIR = "files"
+from mesh30k._environment import run_task_command
+from mesh30k._output import Output
 
 
 class Images:
@@ -59,5 +61,37 @@ def command_line(job: Any) -> list[str]:
     """Returns the shell and its arguments. As with Apptainer, the shell is the image's, and no entrypoint runs."""
     executable = job.resources.get("shell_exec") or shell.get_executable() or "sh"
     prefix = shell._get_process_prefix(executable)
-    script = f"cd {WORK_DIR} || exit\n{prefix} {job.shellcmd} {shell._process_suffix}"
+    script = f"{prefix} {job.shellcmd} {shell._process_suffix}"
     return [os.path.basename(executable), "-c", script]
+
+
+@contextmanager
+def as_workflow_output(output: Output, is_declared: Callable[[str], bool]) -> Iterator[Output]:
+    """Yields `output` with an archive that has the declared paths below `files/`, as `mesh30k task unpack` expects."""
+    files = sorted(filter(is_declared, output.files))
+    index = b"".join([
+        # Exit code 0, and empty streams.
+        bytes(2 + 8 + 8),
+        encode_list(encode_path(name) + struct.pack("<Q", output.files[name].size) for name in files),
+        encode_list(map(encode_path, sorted(output.executables.intersection(files)))),
+        encode_list([]),
+        encode_list(map(encode_path, sorted(filter(is_declared, output.directories)))),
+        encode_list([]),
+    ])
+
+    renamed = copy.copy(output)
+    with tempfile.TemporaryFile() as renamed.archive:
+        renamed.archive.write(struct.pack("<I", len(index)) + index)
+        for name in files:
+            renamed.archive.writelines(output.files[name].chunks())
+        yield renamed
+
+
+def encode_path(name: str) -> bytes:
+    encoded = f"files/{name}".encode()
+    return struct.pack("<I", len(encoded)) + encoded
+
+
+def encode_list(items: Iterable[bytes]) -> bytes:
+    encoded = list(items)
+    return struct.pack("<I", len(encoded)) + b"".join(encoded)

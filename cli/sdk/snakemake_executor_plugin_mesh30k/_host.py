@@ -1,7 +1,8 @@
 # The program that runs one Snakemake job on a host. Stdin has its command and its declared files, as JSON.
 #
-# The workflow has a directory of its own, because it may use the name `out`. An output archive holds only regular
-# files, so links are followed, and the directories are listed in a file.
+# The job's directory is the workflow's. Only `out/` returns, but the workflow may use that name, so this program puts
+# the results there at the end. An output archive holds only regular files, so links are followed, and the directories
+# are listed in a file.
 #
 # Each file of the requester that was not sent gets an unreadable placeholder. So a glob finds the same names as on the
 # requester's machine, and a job that reads an undeclared input fails.
@@ -15,17 +16,19 @@ import sys
 from pathlib import Path
 from typing import Any
 
+# This has the plugin's code and the workflow's `out` at the start, and the results at the end.
+CODE_DIR = ".mesh30k-job"
 
-def collect(path: Path, directories: list[str]) -> None:
-    source = "workflow" / path
+
+def collect(source: Path, directories: list[str]) -> None:
     if source.exists() and not os.access(source, os.R_OK):
-        sys.exit(f"the output {path} is unreadable, or is a link to a file that is not an input")
+        sys.exit(f"the output {source} is unreadable, or is a link to a file that is not an input")
     if source.is_dir():
-        directories.append(path.as_posix())
+        directories.append(source.as_posix())
         for child in source.iterdir():
-            collect(path / child.name, directories)
+            collect(child, directories)
         return
-    target = "out/files" / path
+    target = Path(CODE_DIR, "files", source)
     if source.is_file() and not target.exists():
         target.parent.mkdir(parents=True, exist_ok=True)
         try:
@@ -35,9 +38,9 @@ def collect(path: Path, directories: list[str]) -> None:
 
 
 def add_placeholders(listing: list[Any], declared: list[str]) -> None:
-    needed = {parent for name in declared for parent in Path("workflow", name).parents}
+    needed = {parent for name in declared for parent in Path(name).parents}
     for name, kind, size, modified_ns in listing:
-        path = Path("workflow", name)
+        path = Path(name)
         if kind != "file":
             path.mkdir(0 if kind == "unlisted" and path not in needed else 0o777, exist_ok=True)
             continue
@@ -49,18 +52,23 @@ def add_placeholders(listing: list[Any], declared: list[str]) -> None:
 
 def undeclared_files(declared: list[str]) -> set[tuple[str, int, int]]:
     versions = set()
-    skipped = {os.path.join("workflow", name) for name in (".snakemake", *declared)}
-    for parent, directories, files in os.walk("workflow"):
+    skipped = {f"./{name}" for name in (".snakemake", *declared)}
+    for parent, directories, files in os.walk("."):
         directories[:] = (name for name in directories if name != "__pycache__" and f"{parent}/{name}" not in skipped)
         for path in {f"{parent}/{name}" for name in files} - skipped:
             status = os.lstat(path)
-            versions.add((path.removeprefix("workflow/"), status.st_size, status.st_mtime_ns))
+            versions.add((path.removeprefix("./"), status.st_size, status.st_mtime_ns))
     return versions
 
 
 def main() -> int:
     job = json.load(sys.stdin)
-    Path("request.json").write_text(json.dumps(job))
+    os.rmdir("out")
+    if os.path.exists(f"{CODE_DIR}/out"):
+        os.rename(f"{CODE_DIR}/out", "out")
+    own = Path(shutil.move(CODE_DIR, os.environ["TMPDIR"]))
+    (own / "request.json").write_text(json.dumps({**job, "directory": os.getcwd()}))
+
     warnings = []
     for variable, value in job["locale"].items():
         try:
@@ -68,19 +76,28 @@ def main() -> int:
             os.environ[variable] = value
         except locale.Error:
             warnings.append(f"the locale {value} is not installed there, so text may sort differently")
+
     declared = job["logs"] + job["outputs"]
     add_placeholders(job["listing"], declared)
     before = undeclared_files(declared)
-    search_path = [os.path.abspath("code/packages"), os.environ.get("PYTHONPATH")]
+    search_path = [str(own / "packages"), os.environ.get("PYTHONPATH")]
     os.environ["PYTHONPATH"] = os.pathsep.join(filter(None, search_path))
-    code = subprocess.call(job["command"], shell=True, cwd="workflow", stdin=subprocess.DEVNULL)
+    os.environ["MESH30K_CHECKED"] = str(own / "checked.py")
+    code = subprocess.call(job["command"], shell=True, stdin=subprocess.DEVNULL)
     for name in sorted({name for name, *_ in before ^ undeclared_files(declared)}):
         warnings.append(f"its change to {name} is lost; declare it as an output")
-    Path("out/warnings.json").write_text(json.dumps(warnings))
+
+    os.mkdir(CODE_DIR)
+    Path(CODE_DIR, "warnings.json").write_text(json.dumps(warnings))
+    if (own / "trace.jsonl").exists():
+        shutil.copy(own / "trace.jsonl", CODE_DIR)
     directories: list[str] = []
     for path in job["logs"] + (job["outputs"] if code == 0 else []):
         collect(Path(path), directories)
-    Path("out/directories.json").write_text(json.dumps(directories))
+    Path(CODE_DIR, "directories.json").write_text(json.dumps(directories))
+    if os.path.lexists("out"):
+        os.rename("out", f"{CODE_DIR}-out")
+    os.rename(CODE_DIR, "out")
     return code if code >= 0 else 128 - code
 
 

@@ -3,16 +3,21 @@
 import concurrent.futures
 import contextlib
 import datetime
+import gc
 import io
 import os
 import pickle
+import random
 import struct
 import subprocess
+import sys
 import tempfile
 import threading
 import time
 import types
 import unittest
+import uuid
+import weakref
 from pathlib import Path
 from unittest import mock
 
@@ -59,7 +64,7 @@ class ExecutorTest(unittest.TestCase):
             (os._exit, 3, mesh30k.JobFailed, "exited with code 3"),
             (os._exit, 0, mesh30k.JobFailed, "before the function returned"),
             (open, "absent.txt", FileNotFoundError, "absent.txt"),
-            (__import__, "absent_package", ModuleNotFoundError, "absent_package.*environment="),
+            (__import__, "absent_package", ModuleNotFoundError, "absent_package.*install its package"),
             (id, threading.Lock(), TypeError, "pickle"),
         ]
         with mesh30k.Executor(hosts=HOSTS) as pool:
@@ -118,7 +123,7 @@ class ExecutorTest(unittest.TestCase):
                 return subprocess.call, (command,)
 
         def forge(outcome):
-            Path("../out/mesh30k-outcome").write_bytes(outcome)
+            Path("mesh30k-outcome").write_bytes(outcome)
             os._exit(0)
 
         arguments = ("list", ("list", *command))
@@ -160,7 +165,7 @@ class ExecutorTest(unittest.TestCase):
         self.assertNotIn("cannot acknowledge", str(log.mock_calls))
 
     def test_invalid_options_fail_at_once(self):
-        for options in ({"cpus": 0}, {"memory": "lots"}, {"time": -1}, {"hosts": ["nobody"]}):
+        for options in ({"cpus": 0}, {"max_workers": 0}, {"max_tasks_per_child": 0}, {"memory": "lots"}, {"time": -1}, {"hosts": ["nobody"]}):
             self.assertRaises(ValueError, mesh30k.Executor, **options)
         client = Client()
         with mock.patch.object(client, "get", return_value={"kind": "public"}):
@@ -171,6 +176,73 @@ class ExecutorTest(unittest.TestCase):
             index = variant + bytes(36)
             output = Output(io.BytesIO(struct.pack("<I", len(index)) + index), ending, "job")
             self.assertEqual(str(output.failure("memory=", "time=")), "job was stopped before it had finished")
+
+
+POOL_SCRIPT = """
+import sys, mesh30k
+MODEL, LOADS = None, []
+def load(name):
+    global MODEL
+    MODEL = name
+    LOADS.append(name)
+def predict(number):
+    LOADS.append(number)
+    return MODEL, LOADS.count(MODEL), len(LOADS) <= 3
+with mesh30k.Executor(2, None, load, ("large",), max_tasks_per_child=2, hosts=sys.argv[1:]) as pool:
+    print(set(pool.map(predict, range(12))))
+"""
+
+
+class ProcessPoolTest(unittest.TestCase):
+    """What code for `ProcessPoolExecutor` relies on."""
+
+    def test_initializer_sets_the_globals_of_a_script_once_in_each_process(self):
+        printed = subprocess.check_output([sys.executable, "-c", POOL_SCRIPT, *HOSTS], text=True)
+        self.assertEqual(printed, "{('large', 1, True)}\n")
+
+    def test_failed_initializer_breaks_the_calls(self):
+        with self.assertRaisesRegex(concurrent.futures.BrokenExecutor, "initializer") as raised:
+            run(int, initializer=diverge)
+        self.assertIn("loss 1.5", str(raised.exception.__cause__))
+
+    def test_max_workers_limits_the_calls_that_run_at_once(self):
+        def work(_):
+            return time.time(), time.sleep(0.2) or time.time()
+
+        for count in (3, 9):
+            with mesh30k.Executor(1, hosts=HOSTS) as pool:
+                times = [moment for span in sorted(pool.map(work, range(count))) for moment in span]
+            self.assertEqual(times, sorted(times))
+
+    def test_arguments_are_released_at_once(self):
+        gc.disable()
+        self.addCleanup(gc.enable)
+        argument = Diverged(1, 2)
+        argument.callback = lambda: None
+        references = [weakref.ref(argument), weakref.ref(argument.callback)]
+        with mesh30k.Executor(hosts=HOSTS) as pool:
+            pool.submit(id, argument).cancel()
+            del argument
+            self.assertEqual([reference() for reference in references], [None, None])
+
+    def test_calls_draw_their_own_numbers_and_names_but_hash_alike(self):
+        draws = [random.random, random.SystemRandom().random, uuid.uuid1, uuid.uuid4, tempfile.mktemp]
+        with self.assertNoLogs("mesh30k"), mesh30k.Executor(hosts=HOSTS) as pool:
+            rows = list(pool.map(lambda _: [hash("a"), *(str(draw()) for draw in draws)], range(12)))
+        self.assertEqual([len(set(column)) for column in zip(*rows)], [1, 12, 12, 12, 12, 12])
+
+    def test_repeated_generator_is_named_unless_a_pool_repeats_it_too(self):
+        generator = random.Random(1)
+        cases = [(lambda _: generator.random(), {}), (lambda _: random.random(), {"initializer": lambda: random.seed(1)})]
+        for function, options in cases:
+            with self.assertLogs("mesh30k") as logs, mesh30k.Executor(hosts=HOSTS, **options) as pool:
+                list(pool.map(function, range(2)))
+            self.assertIn("same random numbers", str(logs.output))
+
+        with self.assertNoLogs("mesh30k"), mesh30k.Executor(hosts=HOSTS) as pool:
+            unused = pool.map(lambda _: bool(generator), range(2))
+            self.assertEqual(set(pool.map(random.Random.random, [generator] * 2)), {random.Random(1).random()})
+            self.assertTrue(all(unused))
 
 
 def count_calls():

@@ -20,8 +20,8 @@ def run(*functions):
 
 
 def test_grid_search_matches_local_run():
-    here = os.getcwd()
-    scoring = {"accuracy": "accuracy", "is_remote": lambda *_: int(os.getcwd() != here)}
+    here = os.environ["HOME"]
+    scoring = {"accuracy": "accuracy", "is_remote": lambda *_: int(os.environ["HOME"] != here)}
 
     def search():
         grid = GridSearchCV(SVC(), {"C": [0.01, 1]}, cv=3, scoring=scoring, refit="accuracy")
@@ -36,10 +36,10 @@ def test_grid_search_matches_local_run():
 
 
 def test_numpy_values_are_data():
-    [(array, scalar, directory)] = run(lambda: (numpy.eye(2, dtype="i2"), numpy.float32(1.5), os.getcwd()))
+    [(array, scalar, directory)] = run(lambda: (numpy.eye(2, dtype="i2"), numpy.float32(1.5), os.environ["HOME"]))
     numpy.testing.assert_array_equal(array, numpy.eye(2, dtype="i2"), strict=True)
     assert type(scalar) is numpy.float32 and scalar == 1.5
-    assert directory != os.getcwd()
+    assert directory != os.environ["HOME"]
 
 
 def test_objects_are_computed_locally(caplog):
@@ -56,7 +56,8 @@ def test_shared_memory_and_files_get_the_local_result(tmp_path, monkeypatch, cap
     monkeypatch.chdir(tmp_path)
     array = numpy.memmap("array.bin", dtype=int, shape=4, mode="w+")
     view = numpy.asarray(array)[2:]
-    assert run(lambda: (array.sum().item(), os.getcwd() == str(tmp_path))) == [(0, False)]
+    home = os.environ["HOME"]
+    assert run(lambda: (array.sum().item(), os.environ["HOME"] == home)) == [(0, False)]
     run(lambda: array[:2].fill(1), lambda: view.fill(2), lambda: numpy.save("saved", 3))
     assert array.tolist() == [1, 1, 2, 2] and numpy.load("saved.npy") == 3
     assert "runs this loop on this machine" in caplog.text
@@ -65,6 +66,14 @@ def test_shared_memory_and_files_get_the_local_result(tmp_path, monkeypatch, cap
     with joblib.parallel_config(backend="mesh30k", hosts=HOSTS):
         joblib.Parallel(require="sharedmem")([joblib.delayed(items.append)(1)])
     assert items == [1]
+
+
+def test_numpy_draws_differ_or_the_repetition_is_named(caplog):
+    draw = numpy.random.rand
+    assert len(set(run(*[lambda: draw()] * 3))) == 3 and not caplog.text
+    generator = numpy.random.default_rng()
+    run(*[lambda: generator.random()] * 2)
+    assert "same random numbers" in caplog.text
 
 
 def test_other_package_version_is_named(monkeypatch, caplog):

@@ -11,7 +11,6 @@ import snakemake.common.tests
 from common import HOSTS, running_task
 from mesh30k._client import Client
 from snakemake_executor_plugin_mesh30k import ExecutorSettings
-from snakemake_executor_plugin_mesh30k._software import software
 
 sys.path.append(str(Path(__file__).parents[1] / "native"))
 from registry import Registry, layer, programs
@@ -136,12 +135,10 @@ def test_directory_output_brings_no_code_without_consent(tmp_path):
     assert files() == ["a.png", "test_a.py"]
 
 
-def test_egg_may_list_missing_files(tmp_path, monkeypatch):
-    egg = tmp_path / "connection_pool.egg-info"
-    egg.mkdir()
-    (egg / "PKG-INFO").write_text("Name: connection_pool\nVersion: 1\n")
-    (egg / "SOURCES.txt").write_text("README.rst\nconnection_pool.py\n")
-    (tmp_path / "connection_pool.py").touch()
-    monkeypatch.syspath_prepend(tmp_path)
-    _, files = software(None)
-    assert "packages/connection_pool.py" in files and all(path.is_file() for path in files.values())
+def test_job_has_the_workflows_path_and_its_own_out(tmp_path):
+    (tmp_path / "out").mkdir()
+    (tmp_path / "out/input").write_text("rain\n")
+    rule = "rule a:\n  input: 'out/input'\n  output: 'out/result'\n  shell: '(pwd; cat %s/{input}; ls) > {output}'\n"
+    (tmp_path / "Snakefile").write_text(rule % tmp_path)
+    subprocess.run([*SNAKEMAKE, *ON_MESH], cwd=tmp_path, check=True)
+    assert (tmp_path / "out/result").read_text() == f"{tmp_path}\nrain\nSnakefile\nout\n"

@@ -29,6 +29,7 @@ SETTINGS, SCALE = Settings(), 1
 @functools.cache
 def factor(): return SCALE
 def score(): return ROOT and LOCK and LOG and NAMES and Mode.FAST.value * factor() * SETTINGS.rate * Settings.depth
+def uptime(): return time.time() - STARTED_AT
 def has_table(): return (ROOT / "data/a.csv").exists()
 """
 
@@ -87,14 +88,29 @@ class ViewTest(unittest.TestCase):
         model = self.model
         changes = [(model, "SCALE", 2), (model.SETTINGS, "rate", 2), (model.Settings, "depth", 2)]
         changes.append((model, "factor", int))
-        with mesh30k.Executor(hosts=HOSTS) as pool:
+        with self.assertLogs("mesh30k") as logs, mesh30k.Executor(hosts=HOSTS) as pool:
             unchanged = pool.submit(model.score)
-            futures = []
             for owner, name, value in changes:
                 with mock.patch.object(owner, name, value):
-                    futures.append((name, pool.submit(lambda: model.score())))
+                    pool.submit(lambda: model.score())
         self.assertEqual(unchanged.result(), 1)
-        self.assert_mismatches(futures)
+        for name in ("model.SCALE", "model.SETTINGS", "model.Settings.depth", "model.factor"):
+            self.assertIn(f"{name} is", str(logs.output))
+        self.assertNotIn("ROOT", str(logs.output))
+
+    def test_call_has_the_callers_paths(self):
+        model = self.model
+        os.mkdir("notebooks")
+        os.chdir("notebooks")
+        table = os.path.abspath("../data/a.csv")
+
+        def look():
+            names = sorted(os.listdir("..")), os.listdir()
+            return os.getcwd(), model.__file__, model.has_table(), Path(table).read_text(), model.uptime() > 0, names
+
+        with mesh30k.Executor(hosts=HOSTS, mounts=["../data", "../accelerator.py"]) as pool:
+            with self.assertLogs("mesh30k"):
+                self.assertEqual(pool.submit(look).result(), look())
 
     def test_edit_takes_effect_with_the_reload(self):
         with mesh30k.Executor(hosts=HOSTS) as pool, mesh30k.Executor(hosts=HOSTS) as unused:
@@ -115,6 +131,8 @@ class ViewTest(unittest.TestCase):
             Path("data/a.csv").write_text("22")
             self.assertEqual([pool.submit(read).result(), before.result()], [["22"], ["1"]])
             os.chdir("data")
+            self.assertEqual(pool.submit(Path("a.csv").read_text).result(), "22")
+            os.chdir("/usr")
             self.assertRaisesRegex(mesh30k.HostMismatch, "another executor", pool.submit, read)
 
 
