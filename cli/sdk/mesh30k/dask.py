@@ -10,9 +10,8 @@ Each rank is a worker. Rank 0 also has the scheduler, whose ports are forwarded.
 from __future__ import annotations
 
 import asyncio
-import importlib.metadata
+import atexit
 import os
-import shutil
 import socket
 import subprocess
 import sys
@@ -25,37 +24,64 @@ from typing import Any
 
 import distributed.deploy  # type: ignore[import-not-found, unused-ignore]
 from distributed.core import Status, rpc  # type: ignore[import-not-found, unused-ignore]
+from tornado.ioloop import PeriodicCallback  # type: ignore[import-not-found, unused-ignore]
 
-from ._output import JobFailed
+from ._bundle import Bundle
+from ._client import PYTHON_VERSION, Client
+from ._environment import Source, environment_file, find_command, log_warnings, own_packages
+from ._executor import BYTES_PER_UNIT, parse_amount
+from ._inputs import is_project_directory
+from ._output import JobFailed, for_terminal
+from ._state import is_below
+from ._worker import MODULES_DIR
 
 __all__ = ["Cluster"]
 
 SCHEDULER_PORT = 8786
 DASHBOARD_PORT = 8787
-# Dask needs the same versions on both sides. The arrays and tables of the last two are pickled.
-PINNED_PACKAGES = ["dask", "distributed", "cloudpickle", "msgpack", "toolz", "tornado", "numpy", "pandas"]
+# What a rank needs besides its worker, for the nanny and the scheduler.
+OVERHEAD_BYTES = 512 << 20
+MODULES_FILE = ".mesh30k-modules.zip"
 POLL_SECONDS = 0.25
 # The time that the ranks get to end by themselves, and then to obey a cancellation.
 CLOSE_SECONDS = 30
 LOG_TAIL_CHARS = 4_000
 UNTRUSTED_HOSTS = "Dask unpickles its results, so the cluster's hosts can run code as you; if you trust them, pass trust_hosts=True"
 
+# The arguments are the threads, the worker's memory limit in bytes, and the directories of the caller's modules.
 RANK_SCRIPT = f"""
+export PYTHONPATH="$3${{PYTHONPATH:+:$PYTHONPATH}}" DASK_LOGGING__DISTRIBUTED=warning
 if [ "$MESH30K_RANK" = 0 ]; then
     python3 -m distributed.cli.dask_scheduler --port {SCHEDULER_PORT} --dashboard-address :{DASHBOARD_PORT} &
 fi
 python3 -m distributed.cli.dask_worker tcp://node0:{SCHEDULER_PORT} --nthreads "$1" --name "$MESH30K_RANK" \\
-    --no-nanny --no-dashboard --memory-limit "$2" || exit
+    --no-dashboard --memory-limit "$2" || exit
 wait
+"""
+# Runs a command, and stops it when its own parent has ended, even by SIGKILL. The parent's forks would keep a pipe open.
+GUARD_SCRIPT = f"""
+import os, shutil, signal, subprocess, sys
+parent, directory, *command = sys.argv[1:]
+process = subprocess.Popen(command)
+signal.signal(signal.SIGTERM, lambda *_: process.terminate())
+while os.getppid() == int(parent):
+    try:
+        sys.exit(process.wait({POLL_SECONDS}))
+    except subprocess.TimeoutExpired:
+        pass
+process.terminate()
+process.wait()
+shutil.rmtree(directory)
 """
 
 
 class Cluster(distributed.deploy.Cluster):  # type: ignore[misc]
-    """A Dask cluster of a fixed size. If one worker fails, the whole cluster ends.
+    """A Dask cluster of a fixed size, which ends with this program. If one host fails, the whole cluster ends.
 
-    `cpus`, `memory` (such as "8GiB") and `gpus` apply to each worker. `environment` is a file as for
-    `mesh30k run --environment`, or a list of further requirements. Unless it is a file, the workers get this
-    interpreter's versions of Python, Dask, NumPy and pandas. `options` are further arguments of `mesh30k run`.
+    `cpus`, `memory` (bytes, or such as "8GiB") and `gpus` apply to each worker. The workers get this interpreter's
+    environment, and a copy of the current directory as with `mesh30k run --project`. `environment` replaces the former
+    with a file as for `mesh30k run --environment`, or with a list of requirements and this version of Dask.
+    `options` are further arguments of `mesh30k run`.
 
     The constructor waits until all workers are there. It raises `JobFailed` if the task ends before that.
     """
@@ -67,9 +93,9 @@ class Cluster(distributed.deploy.Cluster):  # type: ignore[misc]
         workers: int,
         *,
         cpus: int = 1,
-        memory: str | None = None,
+        memory: int | str | None = None,
         gpus: int = 0,
-        environment: str | os.PathLike[str] | Sequence[str] = (),
+        environment: Source = None,
         hosts: Sequence[str | int] = (),
         options: Sequence[str] = (),
         trust_hosts: bool = False,
@@ -78,24 +104,34 @@ class Cluster(distributed.deploy.Cluster):  # type: ignore[misc]
     ) -> None:
         if isinstance(hosts, str) or isinstance(options, str):
             raise TypeError("hosts= and options= take a list, not a string")
-        program = shutil.which("mesh30k")
-        if program is None:
-            raise FileNotFoundError("mesh30k.dask needs the command `mesh30k` on the PATH")
+        program = find_command()
         if not trust_hosts:
             warnings.warn(UNTRUSTED_HOSTS, stacklevel=2)
+
+        if memory is None:
+            job_bytes = cpus * memory_per_core(hosts)
+            worker_bytes = max(job_bytes - OVERHEAD_BYTES, job_bytes // 2)
+        else:
+            worker_bytes = int(parse_amount("memory", memory, BYTES_PER_UNIT))
+            job_bytes = worker_bytes + OVERHEAD_BYTES
+
         self._workers = workers
         self._process: subprocess.Popen[bytes] | None = None
         self._directory = tempfile.TemporaryDirectory(prefix="mesh30k-dask-")
         self._log = Path(self._directory.name, "log")
+        self._shown_bytes = 0
+        input_options, import_path = inputs(self._directory.name)
         self._scheduler_port, self._dashboard_port = free_ports()
         self._command = [
+            sys.executable, "-I", "-S", "-c", GUARD_SCRIPT, str(os.getpid()), self._directory.name,
             program, "run", "--name=dask", f"--nodes={workers}", "--share-hosts", f"--cpus={cpus}", f"--gpus={gpus}",
             f"--port={self._scheduler_port}:{SCHEDULER_PORT}", f"--port={self._dashboard_port}:{DASHBOARD_PORT}",
-            f"--environment={environment_file(environment, Path(self._directory.name))}",
-            *([] if memory is None else [f"--memory={memory}"]),
+            f"--memory={job_bytes >> 20}MiB",
+            f"--environment={environment_argument(environment, self._directory.name)}",
+            *(option for option in input_options if option not in options),
             *(f"--host={host}" for host in hosts),
             *options,
-            "--", "sh", "-c", RANK_SCRIPT, "dask", str(cpus), memory or "0",
+            "--", "sh", "-c", RANK_SCRIPT, "dask", str(cpus), str(worker_bytes), os.pathsep.join(import_path),
         ]
         super().__init__(asynchronous=asynchronous, loop=loop)
         if not self.called_from_running_loop:
@@ -105,6 +141,7 @@ class Cluster(distributed.deploy.Cluster):  # type: ignore[misc]
             except BaseException:
                 self.close()
                 raise
+            atexit.register(self.close)
 
     def __await__(self) -> Any:
         async def started() -> Cluster:
@@ -119,6 +156,7 @@ class Cluster(distributed.deploy.Cluster):  # type: ignore[misc]
         return f"http://127.0.0.1:{self._dashboard_port}/status"
 
     def close(self, timeout: float | None = None) -> Any:
+        atexit.unregister(self.close)
         closing = super().close(timeout)
         if not self.asynchronous:
             self._loop_runner.stop()
@@ -126,10 +164,12 @@ class Cluster(distributed.deploy.Cluster):  # type: ignore[misc]
 
     async def _start(self) -> None:
         self.status = Status.starting
+        # The workers get the modules in it, so the command need not warn that it does not send this variable.
+        variables = {name: value for name, value in os.environ.items() if name != "PYTHONPATH"}
         with self._log.open("wb") as log:
             # In a session of its own, the task survives the interruption of a notebook's cell.
             self._process = subprocess.Popen(
-                self._command, stdin=subprocess.DEVNULL, stdout=log, stderr=log, start_new_session=True
+                self._command, env=variables, stdin=subprocess.DEVNULL, stdout=log, stderr=log, start_new_session=True
             )
         self.scheduler_comm = rpc(f"tcp://127.0.0.1:{self._scheduler_port}")
         gathering = asyncio.ensure_future(self._gather_workers())
@@ -141,7 +181,22 @@ class Cluster(distributed.deploy.Cluster):  # type: ignore[misc]
         finally:
             gathering.cancel()
         gathering.result()
+
+        # The rest of the log so far is progress, and complaints about our early attempts to connect.
+        log_warnings(self._new_log_lines())
+        self.periodic_callbacks["log"] = PeriodicCallback(self._show_log, POLL_SECONDS * 1_000)
         await super()._start()
+
+    def _show_log(self) -> None:
+        """Prints the messages of the workers and of `mesh30k run`, which names the files that it saves."""
+        print(self._new_log_lines(), end="", file=sys.stderr)
+
+    def _new_log_lines(self) -> str:
+        with self._log.open("rb") as log:
+            log.seek(self._shown_bytes)
+            lines, separator, _ = log.read().rpartition(b"\n")
+        self._shown_bytes += len(lines + separator)
+        return for_terminal((lines + separator).decode(errors="replace"))
 
     async def _gather_workers(self) -> None:
         while True:
@@ -163,6 +218,8 @@ class Cluster(distributed.deploy.Cluster):  # type: ignore[misc]
             process.terminate()
             await wait_for_exit(process)
         await super()._close()
+        if was_running:
+            self._show_log()
         self._directory.cleanup()
 
 
@@ -178,15 +235,41 @@ def free_ports() -> tuple[int, int]:
         return first.getsockname()[1], second.getsockname()[1]
 
 
-def environment_file(environment: str | os.PathLike[str] | Sequence[str], directory: Path) -> Path:
-    """Returns the user's file, or writes one with this interpreter's versions."""
-    if isinstance(environment, (str, os.PathLike)):
-        return Path(environment)
-    requirements = list(environment)
-    for name in PINNED_PACKAGES:
-        with suppress(importlib.metadata.PackageNotFoundError):
-            requirements.append(f"{name}=={importlib.metadata.version(name)}")
-    (directory / ".python-version").write_text(f"{sys.version_info.major}.{sys.version_info.minor}\n")
-    file = directory / "requirements.txt"
-    file.write_text("\n".join(requirements) + "\n")
-    return file
+def memory_per_core(hosts: Sequence[str | int]) -> int:
+    """Returns the bytes that every host offers for each core. Dask spills only if it knows its limit beforehand."""
+    client = Client()
+    nodes = client.resolve_hosts(hosts, "hosts=")
+    shares = []
+    for machine in client.get("/v1/pool")["machines"]:
+        if (usage := machine["usage"]) and (not nodes or machine["node"] in nodes):
+            if cpus := usage["free"]["cpus"] + usage["reserved"]["cpus"]:
+                shares.append((usage["free"]["memory_bytes"] + usage["reserved"]["memory_bytes"]) // cpus)
+    if not shares:
+        raise JobFailed("no host offers a core now; check `mesh30k status`, or set memory= in order to wait for one")
+    return int(min(shares))
+
+
+def inputs(directory: str) -> tuple[list[str], list[str]]:
+    """Returns the options that send the caller's files and modules, and the relative paths that have the modules."""
+    is_project = is_project_directory(os.getcwd())
+    # Nothing is below `directory`, so all modules are then in the zip file.
+    root = os.getcwd() if is_project else directory
+    bundle = Bundle()
+    bundle.add_imported_modules()
+    Path(directory, MODULES_FILE).write_bytes(bundle.pack(root)[0])
+
+    options = [f"--mount={directory}/{MODULES_FILE}:{MODULES_FILE}", *(["--project"] if is_project else [])]
+    import_path = [
+        os.path.relpath(path, root) if is_below(path, root) else f"{MODULES_FILE}/{MODULES_DIR}{path}"
+        for path in bundle.import_path(root)
+    ]
+    return options, import_path or ["."]
+
+
+def environment_argument(environment: Source, directory: str) -> str:
+    if environment is None:
+        environment = own_packages()
+    if not isinstance(environment, (str, os.PathLike)):
+        environment = [*environment, f"distributed=={distributed.__version__}"]
+        Path(directory, ".python-version").write_text(f"{PYTHON_VERSION}\n")
+    return environment_file(environment, directory)
