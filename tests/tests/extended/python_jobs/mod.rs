@@ -1,5 +1,5 @@
-//! The Python executor, the joblib backend, the Snakemake plugin and whole projects, on a private
-//! mesh.
+//! The Python executor, the joblib backend, Dask, the Snakemake plugin and whole projects, on a
+//! private mesh.
 //!
 //! The Python files also run by hand, with `pytest FILE`. `MESH30K_API` selects the node, and
 //! `TEST_HOSTS` the hosts.
@@ -10,7 +10,8 @@ use std::time::Duration;
 use mesh30k_tests::cli::Background;
 use mesh30k_tests::guide::block;
 use mesh30k_tests::member::Member;
-use mesh30k_tests::native::joined;
+use mesh30k_tests::native::machine;
+use mesh30k_tests::tools::installed;
 
 use crate::native::lan::Lan;
 
@@ -22,9 +23,13 @@ const COMMAND_MAX: Duration = Duration::from_secs(1_200);
 
 #[test]
 fn executor_runs_functions_and_survives_node_restart() {
-    let mut user = Member::init("ana");
+    let mut user = with_uv("ana");
+    user.start("init", "lab");
+    user.wait_ready();
     let installing = install(&user, "");
-    let _host = joined(&user, "ben", "--native-jobs all");
+    let mut host = with_uv("ben");
+    host.start("join", &format!("{} --native-jobs all", user.invite("")));
+    host.wait_ready();
     succeeds(installing);
 
     fs::write(
@@ -64,6 +69,24 @@ fn executor_passes_cpython_tests() {
 }
 
 #[test]
+#[ignore = "needs root, and takes minutes: make soak"]
+fn backend_passes_joblib_tests() {
+    pytest(
+        "pytest==9.2.0 joblib==1.6.0 numpy==2.4.6",
+        "test_joblib_suite.py",
+    );
+}
+
+#[test]
+#[ignore = "needs root, and installs Dask twice: make soak"]
+fn dask_cluster_works_like_a_local_one() {
+    pytest(
+        "pytest==9.2.0 'dask[dataframe,distributed]==2026.11.0' bokeh==3.9.2",
+        "test_dask.py",
+    );
+}
+
+#[test]
 #[ignore = "needs root, and installs scikit-learn twice: make soak"]
 fn grid_search_matches_local_run() {
     pytest(
@@ -96,6 +119,16 @@ fn projects_match_local_runs_or_warn() {
         "projects",
         &format!("TEST_HOSTS=ben python3 -B '{TESTS_DIR}/differential.py'"),
     ));
+}
+
+/// Returns a machine whose node can build the environment of the user's interpreter.
+fn with_uv(name: &'static str) -> Member {
+    let uv = installed("uv").join("bin");
+    let path = format!("{}:{}", uv.display(), std::env::var("PATH").unwrap());
+
+    let mut member = machine(name);
+    member.shell = member.shell.with("PATH", &path);
+    member
 }
 
 /// Installs the SDK and `packages` for a user.
