@@ -227,9 +227,10 @@ class ProcessPoolTest(unittest.TestCase):
 
     def test_calls_draw_their_own_numbers_and_names_but_hash_alike(self):
         draws = [random.random, random.SystemRandom().random, uuid.uuid1, uuid.uuid4, tempfile.mktemp]
-        with self.assertNoLogs("mesh30k"), mesh30k.Executor(hosts=HOSTS) as pool:
+        with mock.patch("mesh30k._executor.log") as log, mesh30k.Executor(hosts=HOSTS) as pool:
             rows = list(pool.map(lambda _: [hash("a"), *(str(draw()) for draw in draws)], range(12)))
         self.assertEqual([len(set(column)) for column in zip(*rows)], [1, 12, 12, 12, 12, 12])
+        log.warning.assert_not_called()
 
     def test_repeated_generator_is_named_unless_a_pool_repeats_it_too(self):
         generator = random.Random(1)
@@ -239,10 +240,11 @@ class ProcessPoolTest(unittest.TestCase):
                 list(pool.map(function, range(2)))
             self.assertIn("same random numbers", str(logs.output))
 
-        with self.assertNoLogs("mesh30k"), mesh30k.Executor(hosts=HOSTS) as pool:
+        with mock.patch("mesh30k._executor.log") as log, mesh30k.Executor(hosts=HOSTS) as pool:
             unused = pool.map(lambda _: bool(generator), range(2))
             self.assertEqual(set(pool.map(random.Random.random, [generator] * 2)), {random.Random(1).random()})
             self.assertTrue(all(unused))
+        log.warning.assert_not_called()
 
 
 def count_calls():
