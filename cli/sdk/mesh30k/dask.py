@@ -141,7 +141,7 @@ class Cluster(distributed.deploy.Cluster):  # type: ignore[misc]
             except BaseException:
                 self.close()
                 raise
-            atexit.register(self.close)
+            atexit.register(self._close_at_exit)
 
     def __await__(self) -> Any:
         async def started() -> Cluster:
@@ -156,11 +156,18 @@ class Cluster(distributed.deploy.Cluster):  # type: ignore[misc]
         return f"http://127.0.0.1:{self._dashboard_port}/status"
 
     def close(self, timeout: float | None = None) -> Any:
-        atexit.unregister(self.close)
+        atexit.unregister(self._close_at_exit)
         closing = super().close(timeout)
         if not self.asynchronous:
             self._loop_runner.stop()
         return closing
+
+    def _close_at_exit(self) -> None:
+        """Dask closes its clients later, and they would first report the loss of their scheduler."""
+        for client in list(distributed.Client._instances):
+            if client.cluster is self:
+                client.close()
+        self.close()
 
     async def _start(self) -> None:
         self.status = Status.starting
