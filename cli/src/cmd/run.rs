@@ -36,7 +36,10 @@ pub(crate) struct Run {
 }
 
 impl Run {
-    pub(crate) fn run(self, session: &Session) -> Result<Output> {
-        like_program(|| run(session, self.request.prepare(session)?))
+    pub(crate) fn run(mut self, session: &Session) -> Result<Output> {
+        like_program(|| {
+            self.request.infer_environment()?;
+            run(session, self.request.prepare(session)?)
+        })
     }
 }

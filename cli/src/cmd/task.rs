@@ -181,6 +181,12 @@ pub(crate) enum Task {
         after_help = "Example: mesh30k task unpack 5f0c9a1e plots"
     )]
     Unpack(unpack::Unpack),
+    /// Store an environment in the node, and print it as JSON. The Python SDK runs this.
+    #[command(
+        hide = true,
+        after_help = "Example: mesh30k task environment --python .venv/bin/python"
+    )]
+    Environment(environment::Describe),
 }
 
 /// Selects a task.
@@ -226,7 +232,10 @@ pub(crate) struct Retry {
 
 impl Task {
     pub(crate) fn run(self, session: &Session) -> Result<Output> {
-        if !matches!(self, Self::Collect { .. } | Self::Unpack(_)) {
+        if !matches!(
+            self,
+            Self::Collect { .. } | Self::Unpack(_) | Self::Environment(_)
+        ) {
             collector::revive(session);
         }
         match self {
@@ -244,6 +253,7 @@ impl Task {
             Self::Cancel(cancel) => cancel.run(session),
             Self::Retry(retry) => like_program(|| retry.run(session)),
             Self::Prove(task) => prove(session, &task),
+            Self::Environment(describe) => describe.run(session),
             Self::Unpack(unpack) => unpack.run(),
             Self::Collect { inbox } => collector::run(session, inbox).map(|()| Output::empty()),
         }

@@ -250,6 +250,8 @@ impl TaskHandle {
             kind,
             platform: resolved.platform,
             lock,
+            wheels: None,
+            glibc_minor: None,
         })
     }
 

@@ -171,6 +171,8 @@ pub enum JobError {
     Platform,
     #[error("the image has more than {LAYERS_MAX} layers; merge some of them")]
     Layers,
+    #[error("the environment sends more than about 1,000 wheels; use fewer packages")]
+    Wheels,
 }
 
 /// Omits the values of the variables, which may be secrets.

@@ -26,6 +26,8 @@ pub const LAYERS_MAX: usize = 256;
 /// Maximum size of the listing of an image's layers, in bytes. It is so small that no memory budget
 /// counts it.
 const LAYER_LISTING_BYTES_MAX: u64 = 64 * LAYERS_MAX as u64;
+/// Maximum size of the listing of an environment's wheels, in bytes. That is about 1,000 wheels.
+const WHEEL_LISTING_BYTES_MAX: u64 = 64 << 10;
 /// The directory for output files in a job's working directory, unless the job runs a project.
 pub const OUT_DIR: &str = "out";
 /// Maximum length of a platform's name, in bytes.
@@ -169,6 +171,13 @@ pub struct Environment {
     /// The lock file, with the exact version of each package. For an image, it is a directory of
     /// layers: tar files, optionally compressed with gzip, which apply in the order of their names.
     pub lock: BlobRef,
+    /// A directory with the wheels that hosts cannot take from an index, by the names of their
+    /// packages. The lock file has their hashes.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub wheels: Option<BlobRef>,
+    /// N, if the job brings compiled code that needs glibc 2.N. Hosts with an older one decline.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub glibc_minor: Option<u8>,
 }
 
 /// What an environment is made from.
@@ -199,6 +208,11 @@ impl Environment {
     /// Returns the directory of layers, if this is an image.
     pub fn layers(&self) -> Option<BlobRef> {
         (self.kind == EnvironmentKind::Image).then_some(self.lock)
+    }
+
+    /// Returns the directory that hosts need: the layers of an image, or else the wheels.
+    pub fn tree(&self) -> Option<BlobRef> {
+        self.layers().or(self.wheels)
     }
 
     /// Returns the lock file, unless this is an image.
@@ -340,6 +354,10 @@ impl Requirements {
             Some(Environment { lock, .. }) if lock.size > ENVIRONMENT_BYTES_MAX => {
                 Err(JobError::LockTooLarge(lock.size))
             }
+            Some(Environment {
+                wheels: Some(wheels),
+                ..
+            }) if wheels.size > WHEEL_LISTING_BYTES_MAX => Err(JobError::Wheels),
             Some(Environment { platform, .. }) if platform.len() > PLATFORM_BYTES_MAX => {
                 Err(JobError::Platform)
             }

@@ -147,12 +147,11 @@ fn collector_takes_over_when_the_terminal_closes(user: &Member) {
     wait_until(user, "ls ../data/mesh30k-results/*/late");
 }
 
-/// The stand-in for uv behaves as if the project's code ran in every command but `export --frozen`.
+/// The stand-in for uv behaves as if the project's code ran in every command.
 fn uv_checks_a_lock_only_in_confinement(user: &Member) {
     let canary = user.shell.home().join("escaped");
     let uv = format!(
-        "#!/bin/sh\n[ \"$1 $2\" != 'export --frozen' ] || exit 0\n\
-         touch '{}'; echo code has run >&2; [ $1 = python ]",
+        "#!/bin/sh\ntouch '{}'; echo code has run >&2; [ $1 = python ]",
         canary.display()
     );
     write(user, "bin/uv", uv);

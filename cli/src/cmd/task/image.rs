@@ -159,6 +159,8 @@ impl Image {
             kind: EnvironmentKind::Image,
             platform: platform.of_hosts().to_owned(),
             lock,
+            wheels: None,
+            glibc_minor: None,
         };
 
         let Defaults {

@@ -66,12 +66,12 @@ pub(super) struct JobArgs {
     /// hosts can read it.
     #[arg(long, value_name = "NAME[=VALUE]", value_parser = variable, help_heading = "Environment")]
     env: Vec<(String, Option<String>)>,
-    /// Run a native job with the packages of a conda environment.yml, a requirements.txt or a
-    /// pyproject.toml.
+    /// Run a native job with the packages of a virtual or conda environment, an environment.yml, a
+    /// requirements.txt or a pyproject.toml.
     ///
-    /// A uv.lock beside a pyproject.toml sets the versions, and `pyproject.toml[test]` adds an
-    /// extra or a group. With --project, the default is the project's own file, and `none` selects
-    /// the host's packages.
+    /// With --project, the default is the active environment, else the project's .venv, else its
+    /// own file. `pyproject.toml[test]` adds an extra or a group, and `none` selects the host's
+    /// packages.
     #[arg(long, value_name = "FILE", help_heading = "Environment")]
     environment: Option<String>,
     #[command(flatten)]
@@ -168,6 +168,14 @@ impl JobArgs {
         ]
     }
 
+    /// Sets `--environment` if the command line `args` implies one, and makes the command run in it.
+    pub(super) fn infer_environment(&mut self, args: &mut Vec<String>) -> Result<()> {
+        if self.environment.is_none() && self.image.image.is_none() {
+            self.environment = environment::implied(args, self.project)?;
+        }
+        Ok(())
+    }
+
     /// Adds these options and the shared arguments to `program`, and stores its environment and
     /// mounts in the node.
     pub(super) fn apply(
@@ -175,7 +183,7 @@ impl JobArgs {
         client: &ApiClient,
         program: &mut Program,
         args: &[String],
-        mounts: &Mounts,
+        mounts: &mut Mounts,
     ) -> Result<()> {
         let env: BTreeMap<_, _> = self
             .variables()
@@ -206,14 +214,20 @@ impl JobArgs {
                 program.connectivity = self.connectivity();
                 program.checkpoint = self.checkpoint_policy();
                 program.is_idempotent = self.idempotent;
-                program.mounts = mounts.store(client, Kind::Native)?;
                 if self.image.image.is_some() {
                     let variables = self.variables();
                     self.image
                         .apply(client, program, |name| variables.contains_key(name))?;
                 } else {
-                    environment::apply(client, self.environment.as_deref(), self.project, program)?;
+                    environment::apply(
+                        client,
+                        self.environment.as_deref(),
+                        self.project,
+                        program,
+                        mounts,
+                    )?;
                 }
+                program.mounts = mounts.store(client, Kind::Native)?;
             }
         }
         Ok(())

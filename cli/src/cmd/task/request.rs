@@ -180,6 +180,14 @@ pub(crate) struct Prepared {
 }
 
 impl Request {
+    /// Takes the environment from a native command such as `.venv/bin/python` or `uv run`.
+    pub(crate) fn infer_environment(&mut self) -> Result<()> {
+        if self.program.is_none() {
+            self.job.infer_environment(&mut self.args)?;
+        }
+        Ok(())
+    }
+
     /// Checks the arguments, stores the program and the input in the node, and authorises the
     /// payment.
     pub(crate) fn prepare(&self, session: &Session) -> Result<Prepared> {
@@ -241,7 +249,6 @@ impl Request {
                 (_, None) => {}
             }
         }
-        mounts.note_omitted();
         if self.job.project {
             mounts.note_surroundings(&self.args, &self.job.unsent_variables());
         }
@@ -288,7 +295,8 @@ impl Request {
             ..source.store(&client)?
         };
         self.job
-            .apply(&client, &mut spec.program, &line.shared, &mounts)?;
+            .apply(&client, &mut spec.program, &line.shared, &mut mounts)?;
+        mounts.note_omitted();
         spec.parts = self.input.store(&client, &division, kind, &line)?;
         part_files.store(&client, &mut spec.parts)?;
         spec.check()?;

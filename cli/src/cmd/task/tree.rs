@@ -22,6 +22,7 @@ use mesh30k_types::native::check_working_dir;
 
 use self::omissions::{Omissions, Reason};
 pub(super) use self::part_files::{PartFiles, Search};
+pub(super) use self::project::{project_files, repository_top};
 use super::hazards::{is_code, option_value};
 use super::source::Kind;
 use super::template::Template;
@@ -36,9 +37,8 @@ const SYSTEM_DIRS: [&str; 11] = [
 ];
 /// Maximum number of paths in a notice.
 const SHOWN_MAX: usize = 3;
-/// A job also has mounts for `--each`, its part's files, its own Python packages, `--after` and its
-/// checkpoint.
-const LAYERS_MAX: usize = MOUNTS_MAX - 5;
+/// A job also has mounts for `--each`, its part's files, `--after` and its checkpoint.
+const LAYERS_MAX: usize = MOUNTS_MAX - 4;
 
 /// One `--mount` argument.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -147,6 +147,7 @@ impl Mounts {
         let mut layers = Vec::new();
         let mut omitted = Omissions::new();
         if let Some(root) = project {
+            project::note_partial_repository(root);
             let (files, left_out) = project::list(root, &selection)?;
             layers.push((String::new(), files));
             omitted = left_out;
@@ -259,6 +260,32 @@ impl Mounts {
         {
             project.retain(|path, _| !Path::new(path).starts_with(name));
         }
+    }
+
+    /// Returns whether the job has this directory of its project. The empty path is the project.
+    pub(super) fn has_project_dir(&self, dir: &str) -> bool {
+        self.is_project() && (dir.is_empty() || self.merged().contains_key(dir))
+    }
+
+    /// Adds `files` below the job's directory `dir`, except those that are there already. Returns
+    /// the paths of the added ones.
+    pub(super) fn add_files(&mut self, dir: &str, files: LocalTree) -> Vec<String> {
+        let mounted = self.merged();
+        let mut added = LocalTree::new();
+        for (name, entry) in files {
+            let path = Path::new(dir).join(name);
+            self.omitted.remove(&path);
+            let path = path.to_string_lossy().into_owned();
+            if mounted.get(&path) != Some(&entry) {
+                added.insert(path, entry);
+            }
+        }
+
+        let paths = added.keys().cloned().collect();
+        if !added.is_empty() {
+            self.layers.push((String::new(), added));
+        }
+        paths
     }
 
     /// Names what has stayed at home.
@@ -514,7 +541,10 @@ pub(super) fn store_files(
 }
 
 /// Names the first few of `paths`, on one line.
-fn summary(paths: impl ExactSizeIterator<Item: AsRef<Path>>, shown_max: usize) -> String {
+pub(super) fn summary(
+    paths: impl ExactSizeIterator<Item: AsRef<Path>>,
+    shown_max: usize,
+) -> String {
     let more = paths.len().saturating_sub(shown_max);
     let shown: Vec<_> = paths
         .take(shown_max)

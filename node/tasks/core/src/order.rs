@@ -12,7 +12,7 @@ use mesh30k_types::agent_name::AgentName;
 use mesh30k_types::blob::BlobRef;
 use mesh30k_types::checkpoint::{Checkpoint, CheckpointPolicy};
 use mesh30k_types::job::{Job, Mount};
-use mesh30k_types::native::NativeJob;
+use mesh30k_types::native::{Environment, NativeJob};
 
 use crate::attached::Usage;
 use crate::models::token_price;
@@ -223,14 +223,14 @@ impl Work {
         }
     }
 
-    /// Returns the directories that the work needs: the layers of its image, and then its mounts.
+    /// Returns the directories that the work needs: that of its environment, and then its mounts.
     pub fn trees(&self) -> impl Iterator<Item = BlobRef> {
-        let layers = if let Self::Native(job) = self {
-            job.layers()
+        let environment = if let Self::Native(job) = self {
+            job.environment.as_ref().and_then(Environment::tree)
         } else {
             None
         };
-        layers
+        environment
             .into_iter()
             .chain(self.mounts().iter().map(|mount| mount.tree))
     }

@@ -651,9 +651,14 @@ impl Program {
         program.environment.as_ref().and_then(Environment::layers)
     }
 
-    /// Returns the directories that all parts need: the layers of the image, and then the mounts.
+    /// Returns the directories that all parts need: that of the environment, and then the mounts.
     pub fn trees(&self) -> impl Iterator<Item = BlobRef> {
-        self.layers()
+        let environment = if let Self::Native(program) = self {
+            program.environment.as_ref().and_then(Environment::tree)
+        } else {
+            None
+        };
+        environment
             .into_iter()
             .chain(self.mounts().iter().map(|mount| mount.tree))
     }

@@ -177,7 +177,11 @@ impl Executor {
             Some(wanted) => Some(
                 services
                     .environments
-                    .prepare(wanted, &inputs.path(&wanted.lock.hash)?)
+                    .prepare(
+                        wanted,
+                        &inputs.path(&wanted.lock.hash)?,
+                        self.tree_source(inputs),
+                    )
                     .await?,
             ),
             None => None,

@@ -65,8 +65,8 @@ fn python_project_gets_its_locked_versions_and_its_own_package() {
     let ana = started("ana", "init", "lab");
     succeeds(
         &ana,
-        "uv init --package --name lab --python /usr/bin/python3; uv add --raw six; uv lock -P \
-         six==1.15.0",
+        "uv init --package --name lab --python /usr/bin/python3; uv add --no-sync --raw six; uv lock \
+         -P six==1.15.0; rm -rf .venv",
     );
     write(
         &ana,
@@ -85,6 +85,28 @@ fn python_project_gets_its_locked_versions_and_its_own_package() {
         "uv add --frozen idna; mesh30k run --project -- lab",
         &["run `uv lock`"],
     );
+}
+
+/// docopt has no wheel, and PyPI's six differs from the edited one.
+#[test]
+#[ignore = "needs uv and PyPI: make soak"]
+fn job_gets_the_installed_environment() {
+    let ana = started("ana", "init", "lab");
+    succeeds(
+        &ana,
+        "uv init --package --name lab --python /usr/bin/python3; uv venv
+        uv pip install -e . docopt six==1.15.0 idna==3.4
+        six=$(echo .venv/lib/*/site-packages/six.py)
+        (cat $six; echo 'EDITED = 1') >edited; mv edited $six",
+    );
+    write(
+        &ana,
+        "src/lab/__init__.py",
+        "import docopt, idna, six\ndef main(): assert six.EDITED and idna.__version__ == '3.4'",
+    );
+
+    succeeds(&ana, "mesh30k run --project -- sh -c .venv/bin/lab");
+    succeeds(&ana, "mesh30k run -- .venv/bin/lab");
 }
 
 #[track_caller]

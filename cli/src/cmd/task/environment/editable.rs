@@ -1,144 +1,246 @@
-//! Editable installs: lets a job use the project's own Python packages from their sources, as after
-//! `pip install -e`.
+//! Editable installs: the parts of an environment that are among the job's files.
 //!
-//! Hosts share an environment between tasks, so it cannot contain them. Instead, the job gets a
-//! small directory with their metadata and scripts, and a launcher that puts that directory and the
-//! sources on the search paths.
+//! The installer's own `.pth` file or finder travels in the package's wheel, and names the source
+//! directory by its absolute path. Where the job has another one, `relocate.py` adjusts it.
 
 use std::collections::BTreeMap;
 use std::fs;
-use std::path::Path;
+use std::io;
+use std::os::unix::fs::PermissionsExt as _;
+use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, Result};
 use mesh30k_api::tasks::NativeProgram;
-use mesh30k_client::ApiClient;
-use mesh30k_types::blob::{Tree, TreeEntry};
-use mesh30k_types::job::Mount;
-use toml::Value;
+use mesh30k_client::blobs::{LocalEntry, LocalTree};
+use mesh30k_files::confined::is_hidden;
+use mesh30k_native::environment::glibc_minor;
+use serde::{Deserialize, Serialize};
 
-use super::pyproject::{Pyproject, normal_name};
+use super::files::has_build_file;
+use super::installed::{Origin, Package, Prefix, Site};
+use super::snapshot::Copied;
+use crate::cmd::task::tree::{Mounts, project_files, summary};
+use crate::files::{cache_folder, replace};
+use crate::output::note;
 
-/// The place of the generated files in the job's working directory.
-const DIR: &str = ".mesh30k-python";
+/// The directory in which a job finds the sources that are not in its project.
+const OUTER_SOURCES: &str = ".mesh30k-editable";
+/// Tells `relocate.py` where the sources are.
+const PLACES_VARIABLE: &str = "MESH30K_EDITABLE";
+/// Stands in for a program in the `bin` of the project's environment.
+const LAUNCHER: &str = "#!/bin/sh\nexec \"${VIRTUAL_ENV:-$CONDA_PREFIX}/bin/${0##*/}\" \"$@\"\n";
+/// Maximum number of names in a notice.
+const SHOWN_MAX: usize = 3;
 
-pub(super) fn install(
-    client: &ApiClient,
-    packages: &[Pyproject],
-    program: &mut NativeProgram,
-) -> Result<()> {
-    if packages.is_empty() {
-        return Ok(());
-    }
-    let current = fs::canonicalize(".")?;
-    let mut files = BTreeMap::new();
-    let mut search_path = Vec::new();
+/// A directory from which an environment imports.
+#[derive(Serialize, Deserialize)]
+pub(super) struct Editable {
+    pub(super) source: PathBuf,
+    /// Where the build has left its products: `source`, or its copy.
+    built_in: PathBuf,
+    /// `None` if only a `.pth` file names the directory.
+    version: Option<String>,
+}
+
+/// Returns the source directories of `site`, and adds a notice for each one that is not sent.
+pub(super) fn find(
+    site: &Site<'_>,
+    packages: &[Package],
+    copied: Option<Copied<'_>>,
+    notices: &mut Vec<String>,
+) -> Vec<Editable> {
+    let mut versions = BTreeMap::new();
     for package in packages {
-        let source = package
-            .dir
-            .join(source_dir(package))
-            .canonicalize()
-            .ok()
-            .filter(|source| source.is_dir());
-        let inner = source
-            .as_deref()
-            .and_then(|source| source.strip_prefix(&current).ok())
-            .and_then(Path::to_str);
-        let inner = inner.with_context(|| {
-            format!(
-                "the local package {:?} is not a directory below the current one; run in a \
-                 directory that contains its sources",
-                package.dir
-            )
-        })?;
-        search_path.push(format!("\"$PWD\"/'{}'", inner.replace('\'', r"'\''")));
-        files.extend(installed_files(package));
+        if let Origin::Editable(dir) = &package.origin {
+            versions.insert(dir.clone(), Some(package.version.clone()));
+        }
     }
-    let search_path = search_path.join(":");
-    let launcher = format!(
-        "#!/bin/sh\nPYTHONPATH=${{PYTHONPATH:+$PYTHONPATH:}}{search_path}:$PWD/{DIR}\nPATH=$PWD/{DIR}/bin:$PATH\n\
-         export PYTHONPATH PATH\nexec \"$@\"\n"
-    );
-    files.insert("run".to_owned(), launcher);
+    for dir in site.outer_paths() {
+        let is_known = |source: &PathBuf| source.canonicalize().is_ok_and(|it| dir.starts_with(it));
+        if !versions.keys().any(is_known) {
+            versions.insert(dir, None);
+        }
+    }
 
-    let mut entries = BTreeMap::new();
-    for (name, text) in files {
-        entries.insert(
-            name,
-            TreeEntry::of_file(
-                client.put_blob_bytes(text.as_bytes())?,
-                text.starts_with("#!"),
-            ),
-        );
+    let mut found = Vec::new();
+    for (dir, version) in versions {
+        // A hostile environment may name any directory, such as the user's home.
+        let source = match copied {
+            Some(copied) => copied.original_of(&dir).filter(|_| is_canonical(&dir)),
+            None => Some(dir.clone()).filter(|dir| dir.ancestors().take(2).any(has_build_file)),
+        };
+        match source {
+            Some(source) => found.push(Editable {
+                source,
+                built_in: dir,
+                version,
+            }),
+            // A package has installed it.
+            None if dir.starts_with(site.prefix) => {}
+            None => notices.push(format!(
+                "warning: Python also imports from {dir:?}, which is not sent with the environment"
+            )),
+        }
     }
-    let tree = client.put_blob_bytes(&Tree::new(entries)?.to_bytes())?;
-    program.mounts.push(Mount {
-        path: format!("/{DIR}"),
-        tree,
-    });
-    program.args.insert(0, format!("{DIR}/run"));
+    found
+}
+
+fn is_canonical(path: &Path) -> bool {
+    path.canonicalize().is_ok_and(|real| real == path)
+}
+
+/// Returns the files that editable installs need in `site-packages`, by their names there.
+pub(super) fn support_files(sources: &[Editable]) -> io::Result<BTreeMap<String, Vec<u8>>> {
+    let mut files = BTreeMap::new();
+    if sources.is_empty() {
+        return Ok(files);
+    }
+    // Python processes `.pth` files in the order of their names.
+    files.insert(
+        "0_mesh30k_relocate.pth".to_owned(),
+        b"import _mesh30k_relocate\n".to_vec(),
+    );
+    files.insert(
+        "_mesh30k_relocate.py".to_owned(),
+        include_bytes!("relocate.py").to_vec(),
+    );
+
+    // `setup.py develop` leaves the metadata among the sources, where git ignores it.
+    for legacy in sources.iter().filter(|it| it.version.is_none()) {
+        for (name, dir) in entries(&legacy.built_in, fs::FileType::is_dir)? {
+            if dir.extension().is_some_and(|it| it == "egg-info") {
+                for (inner, file) in entries(&dir, fs::FileType::is_file)? {
+                    files.insert(format!("{name}/{inner}"), fs::read(file)?);
+                }
+            }
+        }
+    }
+    Ok(files)
+}
+
+/// Returns the names and paths of the entries of one type, without hidden ones and links.
+fn entries(dir: &Path, is_wanted: fn(&fs::FileType) -> bool) -> io::Result<Vec<(String, PathBuf)>> {
+    let mut found = Vec::new();
+    for entry in fs::read_dir(dir)? {
+        let entry = entry?;
+        if is_wanted(&entry.file_type()?) && !is_hidden(&entry.file_name()) {
+            let name = entry.file_name().into_string();
+            found.extend(name.ok().map(|name| (name, entry.path())));
+        }
+    }
+    Ok(found)
+}
+
+/// Adds to `mounts` what the job lacks of the `sources`. `current` is canonical.
+pub(super) fn add_sources(
+    sources: &[Editable],
+    current: &Path,
+    program: &mut NativeProgram,
+    mounts: &mut Mounts,
+) -> Result<()> {
+    let mut places = Vec::new();
+    for (number, editable) in sources.iter().enumerate() {
+        let source = &editable.source;
+        let unreadable = || format!("cannot read the editable install in {}", source.display());
+        let real = source.canonicalize().with_context(unreadable)?;
+        let inner = real.strip_prefix(current).ok().and_then(Path::to_str);
+        let place = if let Some(inner) = inner.filter(|inner| mounts.has_project_dir(inner)) {
+            inner.to_owned()
+        } else {
+            note(format_args!("sending {source:?}, an editable install"));
+            let place = format!("{OUTER_SOURCES}/{number}");
+            mounts.add_files(&place, project_files(&real).with_context(unreadable)?);
+            place
+        };
+
+        let mut products = LocalTree::new();
+        for (name, path) in editable.products().with_context(unreadable)? {
+            if let Some(environment) = &mut program.environment {
+                environment.glibc_minor =
+                    environment.glibc_minor.max(glibc_minor(&fs::read(&path)?));
+            }
+            products.insert(name, LocalEntry::File(path));
+        }
+        let added = mounts.add_files(&place, products);
+        if !added.is_empty() && editable.built_in == *source {
+            let names = summary(added.iter(), SHOWN_MAX);
+            note(format_args!("sending {names}, from an editable install"));
+        }
+
+        // With its first slash, a path would count as one that the hosts must have.
+        places.push(source.to_string_lossy().trim_start_matches('/').to_owned());
+        places.push(format!("./{place}"));
+    }
+    if !places.is_empty() {
+        program
+            .env
+            .insert(PLACES_VARIABLE.to_owned(), places.join("\n"));
+    }
     Ok(())
 }
 
-/// Returns the directory that holds a package's top-level modules.
-fn source_dir(package: &Pyproject) -> &str {
-    let keys = [
-        "tool/setuptools/package-dir/",
-        "tool/uv/build-backend/module-root",
-        "tool/pdm/build/package-dir",
-    ];
-    let configured = keys.into_iter().find_map(|key| package.text(key));
-    let searched = package
-        .list("tool/setuptools/packages/find/where")
-        .find_map(Value::as_str);
-    // In a flat layout, `src` may be a package itself, or hold code in another language.
-    let is_module = |name: &str| package.dir.join(name).join("__init__.py").exists();
-    let is_flat = !package.dir.join("src").is_dir()
-        || is_module("src")
-        || package
-            .text("project/name")
-            .is_some_and(|name| is_module(&normal_name(name)));
-    configured
-        .or(searched)
-        .unwrap_or(if is_flat { "" } else { "src" })
+impl Editable {
+    /// Returns what the build may have put among the sources, where git usually ignores it: shared
+    /// libraries, and the modules that hold the package's version.
+    fn products(&self) -> io::Result<Vec<(String, PathBuf)>> {
+        let is_package = |dir: &Path| dir.join("__init__.py").exists();
+        let mut products = Vec::new();
+        let mut pending = vec![(String::new(), self.built_in.clone())];
+        while let Some((start, dir)) = pending.pop() {
+            for (name, path) in entries(&dir, fs::FileType::is_file)? {
+                if self.is_product(&path) {
+                    products.push((format!("{start}{name}"), path));
+                }
+            }
+
+            // Packages start at the top, or one level down, as in `src`.
+            let searches_all = start.is_empty() || is_package(&dir);
+            for (name, path) in entries(&dir, fs::FileType::is_dir)? {
+                if searches_all || is_package(&path) {
+                    pending.push((format!("{start}{name}/"), path));
+                }
+            }
+        }
+        Ok(products)
+    }
+
+    fn is_product(&self, path: &Path) -> bool {
+        match (path.extension().and_then(|it| it.to_str()), &self.version) {
+            (Some("so"), _) => true,
+            (Some("py"), Some(version)) => fs::read_to_string(path).is_ok_and(|text| {
+                let mut lines = text.lines().filter(|line| line.contains("version"));
+                lines.any(|line| line.split(['\'', '"']).any(|word| word == version))
+            }),
+            _ => false,
+        }
+    }
 }
 
-/// Returns the console scripts, and the files that `importlib.metadata` reads.
-fn installed_files(package: &Pyproject) -> BTreeMap<String, String> {
-    let mut files = BTreeMap::new();
-    for (name, target) in package.table("project/scripts") {
-        let Some((module, function)) = target.as_str().and_then(|target| target.split_once(':'))
-        else {
-            continue;
-        };
-        let call = format!(
-            "sys.exit(importlib.import_module({:?}).{}())",
-            module.trim(),
-            function.trim()
-        );
-        let script = format!(
-            "#!/usr/bin/env python3\nimport importlib, sys\nif __name__ == '__main__':\n    \
-             {call}\n"
-        );
-        files.insert(format!("bin/{name}"), script);
-    }
-    let Some(name) = package.text("project/name") else {
-        return files;
+/// Lets paths such as `.venv/bin/python` work in a job, if `prefix` is below the canonical
+/// directory `current`.
+pub(super) fn add_launchers(prefix: &Prefix, current: &Path, mounts: &mut Mounts) -> Result<()> {
+    let bin = prefix.dir.join("bin");
+    let Some(place) = bin.strip_prefix(current).ok().and_then(Path::to_str) else {
+        return Ok(());
     };
-    // Only the build backend knows a dynamic version.
-    let version = package.text("project/version").unwrap_or("0+unknown");
-    let info = format!("{}-{version}.dist-info", normal_name(name));
+    let dir = cache_folder("launchers")?;
+    let stand_in = |name: &str, text: &str| -> Result<LocalEntry> {
+        let path = dir.join(name);
+        if !fs::read_to_string(&path).is_ok_and(|known| known == text) {
+            replace(&path, text)?;
+        }
+        fs::set_permissions(&path, fs::Permissions::from_mode(0o755))?;
+        Ok(LocalEntry::File(path))
+    };
+
+    let launcher = stand_in("launcher", LAUNCHER)?;
+    let programs = entries(&bin, |kind| !kind.is_dir())?.into_iter();
+    let mut files: LocalTree = programs.map(|(name, _)| (name, launcher.clone())).collect();
+    // The job's environment is always active.
     files.insert(
-        format!("{info}/METADATA"),
-        format!("Metadata-Version: 2.1\nName: {name}\nVersion: {version}\n"),
+        "activate".to_owned(),
+        stand_in("activate", "deactivate() { :; }\n")?,
     );
-    let mut lines = Vec::new();
-    for (group, points) in package.table("project/entry-points") {
-        lines.push(format!("[{group}]\n"));
-        let points = points.as_table().into_iter().flatten();
-        lines.extend(
-            points.filter_map(|(name, target)| Some(format!("{name} = {}\n", target.as_str()?))),
-        );
-    }
-    files.insert(format!("{info}/entry_points.txt"), lines.concat());
-    files
+    mounts.add_files(place, files);
+    Ok(())
 }

@@ -17,20 +17,33 @@ const EMPTY_DIRS_MAX: usize = 1_000;
 /// Maximum number of entries that are read in each of them.
 const ENTRIES_READ_MAX: usize = 200;
 
+/// Returns the top of the repository that contains the canonical directory `root`, or else `root`.
+pub(in crate::cmd::task) fn repository_top(root: &Path) -> PathBuf {
+    IgnoreRules::new(root).top().to_owned()
+}
+
+/// Returns what `--project` would send from the canonical directory `root`.
+pub(in crate::cmd::task) fn project_files(root: &Path) -> Result<LocalTree> {
+    let selection = Selection {
+        is_exact: true,
+        ..Selection::default()
+    };
+    Ok(list(root, &selection)?.0)
+}
+
+pub(super) fn note_partial_repository(root: &Path) {
+    let top = repository_top(root);
+    if let Some(inner) = root.strip_prefix(&top).ok().filter(|_| root != top) {
+        note(format_args!(
+            "warning: only {inner:?} is sent, so paths that start with ../ do not exist in the \
+             job; to send the whole repository, run in {top:?} with `-- env -C {inner:?} COMMAND`"
+        ));
+    }
+}
+
 /// Lists the project in the canonical directory `root`. The omitted paths are relative to it.
 pub(super) fn list(root: &Path, selection: &Selection) -> Result<(LocalTree, Omissions)> {
     let mut rules = IgnoreRules::new(root);
-    if let Some(inner) = root
-        .strip_prefix(rules.top())
-        .ok()
-        .filter(|_| root != rules.top())
-    {
-        note(format_args!(
-            "warning: only {inner:?} is sent, so paths that start with ../ do not exist in the \
-             job; to send the whole repository, run in {:?} with `-- env -C {inner:?} COMMAND`",
-            rules.top()
-        ));
-    }
     let relative = |path: &Path| path.strip_prefix(root).unwrap_or(path).to_owned();
     let mut omitted = Omissions::new();
     let mut ignored_dirs = Vec::new();

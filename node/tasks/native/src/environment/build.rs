@@ -1,6 +1,7 @@
 //! Installs the packages of a lock. All downloads come first, because later steps run code from the
 //! packages.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use mesh30k_types::failure::Failure;
@@ -9,11 +10,40 @@ use super::cache::{self, PREFIX};
 use super::lock::{Lock, PipLock};
 use super::owner::Manager;
 use super::session::{Session, require_success};
+use crate::protocol::InputTree;
 
 /// Maximum duration of one call of a tool. It allows 4 GiB of packages at 5 Mbit/s.
 pub(super) const STEP_TIMEOUT: Duration = Duration::from_secs(2 * 3_600);
 /// The place of a Python that the host lacks, relative to the prefix.
 const BASE_PYTHON: &str = ".python";
+
+/// Copies the wheels that the requester has sent to where the requirements file names them.
+pub(super) async fn copy_wheels(
+    session: &Session,
+    pip: &PipLock,
+    sent: &InputTree,
+    quota_bytes: u64,
+) -> Result<(), Failure> {
+    let blobs: BTreeMap<_, _> = sent.listing.files().collect();
+    let mut left_bytes = quota_bytes;
+    for wheel in pip.wheels.iter().filter(|wheel| wheel.is_sent) {
+        let (blob, path) = blobs
+            .get(wheel.name.as_str())
+            .and_then(|blob| Some((blob, sent.files.get(&blob.hash)?)))
+            .ok_or_else(|| Failure::invalid(format!("the wheel of {} is missing", wheel.name)))?;
+        left_bytes = left_bytes.checked_sub(blob.size).ok_or_else(|| {
+            Failure::declined(format!(
+                "its wheels are larger than native.environments_mib, which is {}; use fewer \
+                 packages, or raise that setting on the host",
+                quota_bytes >> 20
+            ))
+        })?;
+
+        let copy = session.dir.join(wheel.file_name());
+        tokio::fs::copy(path, copy).await?;
+    }
+    Ok(())
+}
 
 pub(super) async fn install(session: &Session, lock: &Lock) -> Result<(), Failure> {
     // Without a slash, micromamba takes it for the name of an environment.
@@ -44,7 +74,7 @@ pub(super) async fn install(session: &Session, lock: &Lock) -> Result<(), Failur
 /// conda packages.
 async fn install_wheels(session: &Session, pip: &PipLock, prefix: &str) -> Result<(), Failure> {
     let python = session
-        .trusted_python(pip.python, &format!("{prefix}/{BASE_PYTHON}"))
+        .trusted_python(&pip.python.to_string(), &format!("{prefix}/{BASE_PYTHON}"))
         .await?;
     session
         .download(

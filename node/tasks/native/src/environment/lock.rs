@@ -7,47 +7,54 @@ use mesh30k_types::failure::Failure;
 use mesh30k_types::native::ENVIRONMENT_BYTES_MAX;
 use serde::{Deserialize, Serialize};
 
+/// The exact packages of an environment.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
-pub(super) struct Lock {
+pub struct Lock {
     /// In the order of installation.
-    pub(super) conda: Vec<CondaPackage>,
-    pub(super) pip: Option<PipLock>,
+    pub conda: Vec<CondaPackage>,
+    pub pip: Option<PipLock>,
 }
 
+/// An archive in a conda channel. Its address has no credentials.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
-pub(super) struct CondaPackage {
-    pub(super) url: String,
-    pub(super) sha256: String,
+pub struct CondaPackage {
+    pub url: String,
+    pub sha256: String,
 }
 
+/// The Python packages that conda does not provide.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
-pub(super) struct PipLock {
-    pub(super) python: PythonVersion,
-    pub(super) wheels: Vec<Wheel>,
+pub struct PipLock {
+    pub python: PythonVersion,
+    pub wheels: Vec<Wheel>,
 }
 
-/// A release of a Python package. Each host takes it from its own index.
+/// A release of a Python package. Unless it is sent, each host takes it from its own index.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
-pub(super) struct Wheel {
-    pub(super) name: String,
-    pub(super) version: String,
+pub struct Wheel {
+    pub name: String,
+    pub version: String,
     /// One hash for each file of the release.
-    pub(super) sha256: Vec<String>,
+    pub sha256: Vec<String>,
+    /// Whether the file is among the environment's `wheels`.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_sent: bool,
 }
 
 /// A minor version of Python 3.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
-pub(super) struct PythonVersion {
-    pub(super) minor: u8,
+pub struct PythonVersion {
+    pub minor: u8,
 }
 
+/// Why hosts would refuse a lock file.
 #[derive(Debug, thiserror::Error)]
-pub(super) enum LockError {
+pub enum LockError {
     #[error("the lock file is malformed: {:.300}", .0.to_string())]
     Json(#[from] serde_json::Error),
     #[error("the lock file is empty; list at least one package")]
@@ -74,8 +81,11 @@ impl Lock {
         Ok(lock)
     }
 
+    /// Returns the lock file.
+    ///
+    /// # Errors
     /// Fails for a lock that hosts would refuse.
-    pub(super) fn to_bytes(&self) -> Result<Vec<u8>, LockError> {
+    pub fn to_bytes(&self) -> Result<Vec<u8>, LockError> {
         self.check()?;
         let bytes = serde_json::to_vec_pretty(self)?;
         if bytes.len() as u64 > ENVIRONMENT_BYTES_MAX {
@@ -149,6 +159,7 @@ impl PipLock {
                 name: name.to_owned(),
                 version: version.to_owned(),
                 sha256,
+                is_sent: false,
             })
         });
         Ok(Self {
@@ -158,21 +169,27 @@ impl PipLock {
     }
 
     pub(super) fn requirements_file(&self) -> String {
-        let line = |Wheel {
-                        name,
-                        version,
-                        sha256,
-                    }: &Wheel| {
-            format!(
-                "{name}=={version} --hash=sha256:{}\n",
-                sha256.join(" --hash=sha256:")
-            )
-        };
-        self.wheels.iter().map(line).collect()
+        self.wheels.iter().map(Wheel::requirement).collect()
     }
 }
 
 impl Wheel {
+    /// Returns the name of a sent wheel on a host. The host has checked the platform by itself.
+    pub(super) fn file_name(&self) -> String {
+        let name = self.name.replace('-', "_");
+        format!("{name}-{}-py3-none-any.whl", self.version)
+    }
+
+    fn requirement(&self) -> String {
+        let source = if self.is_sent {
+            format!("./{}", self.file_name())
+        } else {
+            format!("{}=={}", self.name, self.version)
+        };
+        let hashes = self.sha256.join(" --hash=sha256:");
+        format!("{source} --hash=sha256:{hashes}\n")
+    }
+
     fn is_valid(&self) -> bool {
         let has_hashes = !self.sha256.is_empty() && self.sha256.iter().all(|hash| is_sha256(hash));
         // A normalised name has no dot, so uv cannot take it for the name of a file.
@@ -265,7 +282,7 @@ mod tests {
     proptest! {
         #[test]
         fn accepted_wheel_is_one_pinned_requirement(name in "[a-f./ \n@$#-]{0,4}", version in "[0-9. ;\n*/]{0,4}") {
-            let pip = PipLock { python: PYTHON, wheels: vec![Wheel { name, version, sha256: vec!["a".repeat(64)] }] };
+            let pip = PipLock { python: PYTHON, wheels: vec![Wheel { name, version, sha256: vec!["a".repeat(64)], is_sent: false }] };
             if is_accepted(&Lock { conda: Vec::new(), pip: Some(pip.clone()) }) {
                 let file = pip.requirements_file();
                 prop_assert!(!file.contains(['/', '@', '$', '*', ';', '#']));

@@ -7,20 +7,18 @@ use mesh30k_types::native::{ENVIRONMENT_BYTES_MAX, EnvironmentKind};
 
 /// The packages that an environment file asks for.
 #[derive(Debug, Default, PartialEq, Eq)]
-pub(super) struct Manifest {
+pub struct Manifest {
     pub(super) channels: Vec<String>,
     /// Empty only for a requirements file.
     pub(super) conda: Vec<String>,
-    pub(super) pip: Vec<String>,
+    /// The lines of a requirements file.
+    pub pip: Vec<String>,
 }
 
 /// Why a line is refused.
 #[derive(Debug, thiserror::Error)]
 enum LineError {
-    #[error(
-        "options, paths and URLs are not supported; list packages by name, and set an index in \
-         uv.toml"
-    )]
+    #[error("list conda packages by name, without options, paths or URLs")]
     NotPackage,
     #[error("a channel must be a name, or an HTTP or HTTPS address")]
     NotChannel,
@@ -40,7 +38,27 @@ enum Section {
 }
 
 impl Manifest {
-    pub(super) fn parse(kind: EnvironmentKind, text: &str) -> Result<Self, Failure> {
+    /// Parses a file that refers to nothing but packages in an index or a channel.
+    ///
+    /// # Errors
+    /// Returns `Invalid` for any other file.
+    pub fn parse(kind: EnvironmentKind, text: &str) -> Result<Self, Failure> {
+        let manifest = Self::parse_any(kind, text)?;
+        let is_package = |line: &str| is_name(line) && !line.contains('/');
+        match manifest.pip.iter().find(|line| !is_package(line)) {
+            Some(line) => Err(Failure::invalid(format!(
+                "cannot use `{line:.200}` in the environment file: a node resolves only packages \
+                 from an index; for options, paths and URLs, use `mesh30k run` on Linux, with uv"
+            ))),
+            None => Ok(manifest),
+        }
+    }
+
+    /// Like [`Self::parse`], but Python requirements may also be options, paths and URLs.
+    ///
+    /// # Errors
+    /// Returns `Invalid` if the file is malformed or too large.
+    pub fn parse_any(kind: EnvironmentKind, text: &str) -> Result<Self, Failure> {
         if kind == EnvironmentKind::Image {
             return Err(Failure::invalid(
                 "a node does not pull images; use `mesh30k task pull`",
@@ -133,9 +151,7 @@ impl Manifest {
 
     fn add(&mut self, section: Section, item: &str) -> Result<(), LineError> {
         let item = unquoted(item.trim());
-        let starts_with_name =
-            item.starts_with(|first: char| first.is_ascii_alphanumeric() || first == '_');
-        let is_name = starts_with_name && !item.contains("://") && !item.contains(['@', '$']);
+        let is_name = is_name(item);
         let is_address =
             matches!(item.split_once("://"), Some(("http" | "https", _))) && !item.contains('$');
         match section {
@@ -143,18 +159,27 @@ impl Manifest {
             Section::Channels if is_name || is_address => self.channels.push(item.to_owned()),
             Section::Channels => return Err(LineError::NotChannel),
             Section::Conda if is_name => self.conda.push(item.to_owned()),
-            Section::Pip { .. } if is_name && !item.contains('/') => self.pip.push(item.to_owned()),
-            Section::Conda | Section::Pip { .. } => return Err(LineError::NotPackage),
+            Section::Pip { .. } => self.pip.push(item.to_owned()),
+            Section::Conda => return Err(LineError::NotPackage),
             Section::None => return Err(LineError::Syntax),
         }
         Ok(())
     }
 }
 
+fn is_name(item: &str) -> bool {
+    item.starts_with(|first: char| first.is_ascii_alphanumeric() || first == '_')
+        && !item.contains("://")
+        && !item.contains(['@', '$'])
+}
+
+/// A `#` inside a word is no comment, as in `git+https://a.org/b#subdirectory=c`.
 fn without_comment(line: &str) -> &str {
-    line.split_once('#')
-        .map_or(line, |(content, _)| content)
-        .trim_end()
+    let start = line
+        .match_indices('#')
+        .map(|(start, _)| &line[..start])
+        .find(|content| content.is_empty() || content.ends_with(char::is_whitespace));
+    start.unwrap_or(line).trim_end()
 }
 
 fn unquoted(item: &str) -> &str {

@@ -3,7 +3,9 @@
 //!
 //! The requester resolves an environment file once, to a lock file with the version and the hash of
 //! every package. Each host builds that lock file once, and all parts that name it share the result
-//! read-only. A container image shares that cache, and `image` unpacks it.
+//! read-only. A package that no public index has as a wheel comes from the requester, as a blob. The
+//! command line prepares those with [`LocalTools`]. A container image shares the cache, and `image`
+//! unpacks it.
 //!
 //! # Invariants
 //! A lock file comes from a peer, and its packages may be hostile.
@@ -11,8 +13,8 @@
 //! - No code from a peer's package runs while the network or the owner's credentials are in reach.
 //!   That is why Python packages must be wheels, and why conda packages are downloaded and linked
 //!   in separate steps.
-//! - Packages come only from the standard channels' servers, and from those that the host's owner
-//!   has configured.
+//! - A host downloads only from the standard channels' servers, and from those that its owner has
+//!   configured.
 //! - Builds share no package cache, so an environment depends only on its lock file and on the
 //!   host.
 #![expect(
@@ -22,10 +24,11 @@
 
 mod build;
 mod cache;
+mod glibc;
 mod image;
+mod local;
 mod lock;
 mod manifest;
-mod offline;
 mod owner;
 mod resolve;
 mod servers;
@@ -46,11 +49,15 @@ use tokio::sync::{Semaphore, oneshot, watch};
 
 use self::cache::Cache;
 pub use self::cache::{CacheLease, Caches, Prefix};
-use self::lock::Lock;
-use self::manifest::Manifest;
-pub use self::offline::{OfflineUv, UvOutcome};
+pub use self::glibc::glibc_minor;
+pub use self::local::LocalTools;
+pub use self::lock::{CondaPackage, Lock, LockError, PipLock, PythonVersion, Wheel};
+pub use self::manifest::Manifest;
+pub use self::owner::without_credentials;
 use self::owner::{Manager, Owner};
+pub use self::resolve::CondaSolution;
 use self::session::Session;
+use crate::protocol::TreeSource;
 use crate::runner::Runner;
 
 /// Maximum number of concurrent resolutions. Further ones wait.
@@ -100,8 +107,8 @@ impl Environments {
     /// Checks that this host has the environment, or can try to build it.
     ///
     /// # Errors
-    /// Returns `Declined` for another platform, a missing tool, or an image on a host without
-    /// namespaces.
+    /// Returns `Declined` for another platform, an older glibc, a missing tool, or an image on a
+    /// host without namespaces.
     pub async fn check(&self, environment: &Environment) -> Result<(), Failure> {
         let manager = match environment.kind {
             EnvironmentKind::Conda => Manager::Micromamba,
@@ -115,6 +122,7 @@ impl Environments {
                 environment.platform
             )));
         }
+        environment.glibc_minor.map_or(Ok(()), glibc::check)?;
         if self.cache.contains(environment.lock.hash) {
             return Ok(());
         }
@@ -133,7 +141,7 @@ impl Environments {
     }
 
     /// Returns the environment's directory, and builds it first if necessary. `lock` is the path of
-    /// its lock file.
+    /// its lock file, and `trees` provides its wheels.
     ///
     /// Concurrent callers share one build, which ends when the last one drops its future.
     ///
@@ -141,7 +149,12 @@ impl Environments {
     /// Returns `Invalid` for a malformed lock file, `Declined` for a missing tool or an environment
     /// above the quota, `Busy` if there is no room now, and `Failed` if a tool fails. A build's
     /// failure is remembered for a minute.
-    pub async fn prepare(&self, environment: &Environment, lock: &Path) -> Result<Prefix, Failure> {
+    pub async fn prepare(
+        &self,
+        environment: &Environment,
+        lock: &Path,
+        trees: TreeSource,
+    ) -> Result<Prefix, Failure> {
         self.check(environment).await?;
         let key = environment.lock.hash;
         if let Some(known) = self.cache.get(key)
@@ -155,6 +168,7 @@ impl Environments {
             &self.owner.configuration(),
         )?;
         let this = self.clone();
+        let wheels = environment.wheels;
         let build = move |dir, lease| async move {
             // Until the build ends, each package exists as an archive, unpacked, and installed.
             let bytes_max = this.cache.quota_bytes().saturating_mul(3);
@@ -167,6 +181,12 @@ impl Environments {
                 build::STEP_TIMEOUT,
             )
             .await?;
+            if let (Some(pip), Some(wheels)) = (&lock.pip, wheels) {
+                // `trees` keeps the wheels in the blob store, so it must live until they are copied.
+                let read = tokio::task::spawn_blocking(move || (trees(&wheels.hash), trees));
+                let (wheels, _trees) = read.await.map_err(io::Error::other)?;
+                build::copy_wheels(&session, pip, &wheels?, this.cache.quota_bytes()).await?;
+            }
             build::install(&session, &lock).await
         };
         self.cache.get_or_build(key, build).await
@@ -254,7 +274,7 @@ async fn read_lock(path: &Path, expected: BlobRef) -> Result<Lock, Failure> {
 }
 
 /// Returns this machine's platform, as conda names it.
-fn platform() -> String {
+pub fn platform() -> String {
     let system = if OS == "macos" { "osx" } else { OS };
     let processor = match ARCH {
         "x86_64" => "64",

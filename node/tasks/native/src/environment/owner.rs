@@ -155,8 +155,40 @@ impl Owner {
         Configuration { env, files }
     }
 
+    /// Like [`Self::configuration`], but uv has all of the owner's settings and Pythons, and also
+    /// reads a project's settings. A lock file records some of them, such as the index.
+    pub(super) fn project_configuration(&self) -> Configuration {
+        let Configuration { mut env, mut files } = self.configuration();
+        // With this variable, uv would read no other file.
+        env.remove("UV_CONFIG_FILE");
+        let mut settings = self.variables.clone();
+        settings.retain(|name, _| name.starts_with("UV_"));
+        for name in [
+            "UV_FROZEN",
+            "UV_LOCKED",
+            "UV_SYSTEM_PYTHON",
+            "UV_PROJECT_ENVIRONMENT",
+        ] {
+            settings.remove(name);
+        }
+        env.extend(settings);
+
+        let config_home = self.base_dir("XDG_CONFIG_HOME", ".config");
+        let data_home = self.base_dir("XDG_DATA_HOME", ".local/share");
+        let pythons = env
+            .get("UV_PYTHON_INSTALL_DIR")
+            .map_or_else(|| data_home.join("uv/python"), PathBuf::from);
+        files.extend([config_home.join("uv"), pythons.clone()]);
+        let places = [
+            ("XDG_CONFIG_HOME", config_home),
+            ("UV_PYTHON_INSTALL_DIR", pythons),
+        ];
+        env.extend(places.map(|(name, path)| (name.to_owned(), path.display().to_string())));
+        Configuration { env, files }
+    }
+
     /// Returns an XDG base directory. `default` is relative to the home directory.
-    pub(super) fn base_dir(&self, variable: &str, default: &str) -> PathBuf {
+    fn base_dir(&self, variable: &str, default: &str) -> PathBuf {
         let named = self.variables.get(variable).map(PathBuf::from);
         named
             .filter(|dir| dir.is_absolute())
@@ -186,7 +218,7 @@ fn behind_shims(dir: &Path) -> Vec<PathBuf> {
 
 /// Removes the user, the password, the query and a conda token (`/t/TOKEN`) from each URL in
 /// `text`.
-pub(super) fn without_credentials(text: &str) -> String {
+pub fn without_credentials(text: &str) -> String {
     let clean = |word: &str| {
         let (url, space) = word.split_at(word.trim_end().len());
         let Some((scheme, address)) = url.split_once("://") else {

@@ -10,12 +10,40 @@ use super::lock::{CondaPackage, Lock, PipLock, PythonVersion};
 use super::manifest::Manifest;
 use super::owner::{Manager, without_credentials};
 use super::session::{DEFAULT_CHANNEL, Session, system_python, tool_failure};
+use crate::runner::ToolOutput;
 
 /// Maximum duration of one call of a tool.
 pub(super) const STEP_TIMEOUT: Duration = Duration::from_secs(15 * 60);
 /// The Python of a requirements file, if neither the client nor the system names one.
 const DEFAULT_PYTHON: PythonVersion = PythonVersion { minor: 12 };
 const CONTEXT: &str = "cannot resolve the environment";
+
+/// The conda packages of an environment, and what they mean for its Python requirements.
+#[derive(Debug, Default)]
+pub struct CondaSolution {
+    pub packages: Vec<CondaPackage>,
+    pub python: Option<PythonVersion>,
+    /// The normalised names of the Python libraries among the packages.
+    pub provided: Vec<String>,
+    /// A constraints file that keeps their versions.
+    pub constraints: String,
+}
+
+impl CondaSolution {
+    fn of(records: &[Record]) -> Self {
+        let python = records.iter().find(|record| record.name == "python");
+        let packages = records.iter().map(|record| CondaPackage {
+            url: without_credentials(&record.url),
+            sha256: record.sha256.clone(),
+        });
+        Self {
+            packages: packages.collect(),
+            python: python.and_then(|record| record.version.parse().ok()),
+            provided: records.iter().filter_map(Record::python_name).collect(),
+            constraints: records.iter().filter_map(Record::constraint).collect(),
+        }
+    }
+}
 
 /// The output of `micromamba create --dry-run --json`.
 #[derive(Default, Deserialize)]
@@ -80,29 +108,30 @@ pub(super) async fn lock(
         let python = python.or_else(system_python).unwrap_or(DEFAULT_PYTHON);
         return Ok(Lock {
             conda: Vec::new(),
-            pip: Some(solve_pip(session, &manifest, python, &[]).await?),
+            pip: Some(solve_pip(session, &manifest, python, &CondaSolution::default()).await?),
         });
     }
     manifest
         .conda
         .extend(python.map(|version| format!("python={version}")));
-    let records = solve_conda(session, &manifest).await?;
-    let mut lock = Lock::default();
+    let conda = solve_conda(session, &manifest).await?;
+    let mut pip = None;
     if !manifest.pip.is_empty() {
-        let python = records.iter().find(|record| record.name == "python");
-        let python = python
+        let python = conda
+            .python
             .ok_or_else(|| Failure::invalid("the `pip:` section needs the conda package python"))?;
-        lock.pip = Some(solve_pip(session, &manifest, python.version.parse()?, &records).await?);
+        pip = Some(solve_pip(session, &manifest, python, &conda).await?);
     }
-    let locked = |record: Record| CondaPackage {
-        url: without_credentials(&record.url),
-        sha256: record.sha256,
-    };
-    lock.conda = records.into_iter().map(locked).collect();
-    Ok(lock)
+    Ok(Lock {
+        conda: conda.packages,
+        pip,
+    })
 }
 
-async fn solve_conda(session: &Session, manifest: &Manifest) -> Result<Vec<Record>, Failure> {
+pub(super) async fn solve_conda(
+    session: &Session,
+    manifest: &Manifest,
+) -> Result<CondaSolution, Failure> {
     let mut args = vec![
         "create",
         "--yes",
@@ -126,7 +155,7 @@ async fn solve_conda(session: &Session, manifest: &Manifest) -> Result<Vec<Recor
         Ok(Solution {
             actions: Some(actions),
             ..
-        }) if has_succeeded => return Ok(actions.link),
+        }) if has_succeeded => return Ok(CondaSolution::of(&actions.link)),
         Ok(Solution {
             solver_problems,
             log_history,
@@ -157,16 +186,15 @@ async fn solve_pip(
     session: &Session,
     manifest: &Manifest,
     python: PythonVersion,
-    conda: &[Record],
+    conda: &CondaSolution,
 ) -> Result<PipLock, Failure> {
-    let constraints: String = conda.iter().filter_map(Record::constraint).collect();
-    session.write("constraints.txt", &constraints).await?;
+    session.write("constraints.txt", &conda.constraints).await?;
     session
         .write("requirements.in", &manifest.pip.join("\n"))
         .await?;
     // uv needs an interpreter, but it can resolve for another version.
     let interpreter = session
-        .trusted_python(system_python().unwrap_or(python), "./python")
+        .trusted_python(&system_python().unwrap_or(python).to_string(), "./python")
         .await?;
     let version = python.to_string();
     let mut args = vec![
@@ -177,19 +205,20 @@ async fn solve_pip(
         "--only-binary=:all:",
     ];
     args.extend(["--python", &interpreter, "--python-version", &version]);
-    args.extend((!constraints.is_empty()).then_some("--constraint=constraints.txt"));
+    args.extend((!conda.constraints.is_empty()).then_some("--constraint=constraints.txt"));
     let output = session.online(Manager::Uv, &args).await?;
-    if output.exit != Exit::Code(0) {
-        // uv exits with 1 if there is no solution, and with 2 after any other error.
-        let code = if output.exit == Exit::Code(1) {
-            FailureCode::Invalid
-        } else {
-            FailureCode::Unavailable
-        };
-        return Err(tool_failure(code, Manager::Uv, &output).context(CONTEXT));
-    }
-    let provided: Vec<_> = conda.iter().filter_map(Record::python_name).collect();
-    let mut lock = PipLock::of_compiled(python, &String::from_utf8_lossy(&output.stdout))?;
-    lock.wheels.retain(|wheel| !provided.contains(&wheel.name));
+    let compiled = uv_stdout(&output).map_err(|failure| failure.context(CONTEXT))?;
+    let mut lock = PipLock::of_compiled(python, &compiled)?;
+    lock.wheels
+        .retain(|wheel| !conda.provided.contains(&wheel.name));
     Ok(lock)
+}
+
+/// uv exits with 1 if there is no solution, and with 2 after any other error.
+pub(super) fn uv_stdout(output: &ToolOutput) -> Result<String, Failure> {
+    match output.exit {
+        Exit::Code(0) => Ok(String::from_utf8_lossy(&output.stdout).into_owned()),
+        Exit::Code(1) => Err(tool_failure(FailureCode::Invalid, Manager::Uv, output)),
+        _ => Err(tool_failure(FailureCode::Unavailable, Manager::Uv, output)),
+    }
 }

@@ -34,6 +34,8 @@ pub(super) struct Session {
     lease: WriteLease,
     bytes_max: u64,
     step_timeout: Duration,
+    /// Set if the tools work on the owner's own project. They can then read these paths.
+    project_paths: Option<Vec<PathBuf>>,
 }
 
 impl Session {
@@ -53,7 +55,15 @@ impl Session {
             lease,
             bytes_max,
             step_timeout,
+            project_paths: None,
         })
+    }
+
+    pub(super) fn for_project(self, readable: Vec<PathBuf>) -> Self {
+        Self {
+            project_paths: Some(readable),
+            ..self
+        }
     }
 
     /// Writes an input for a tool. Do not call it after [`Self::offline`], which may have left
@@ -70,8 +80,13 @@ impl Session {
         args: &[&str],
     ) -> Result<ToolOutput, Failure> {
         let program = self.owner.find(manager).await?;
-        let configuration = self.owner.configuration();
+        let mut configuration = self.owner.configuration();
         let servers = super::servers::configured(&configuration, |_| true)?;
+        if let Some(paths) = &self.project_paths {
+            configuration = self.owner.project_configuration();
+            configuration.files.extend_from_slice(paths);
+            configuration.files.retain(|path| path.exists());
+        }
         let tool = self.tool(program, args, configuration);
         Box::pin(self.runner.run_tool(Tool {
             needs_network: true,
@@ -103,16 +118,17 @@ impl Session {
     }
 
     /// Returns the path of a Python that no peer has chosen: the system's, or else conda-forge's,
-    /// installed in `place`.
+    /// installed in `place`. `version` may be a range, such as `>=3.12`.
     pub(super) async fn trusted_python(
         &self,
-        version: PythonVersion,
+        version: &str,
         place: &str,
     ) -> Result<String, Failure> {
         if let Some(path) = system_program(&format!("python{version}")) {
             return Ok(path.display().to_string());
         }
-        let package = format!("python={version}");
+        let is_range = !version.starts_with(|first: char| first.is_ascii_digit());
+        let package = format!("python{}{version}", if is_range { "" } else { "=" });
         let args = [
             "create",
             "--yes",
@@ -128,7 +144,7 @@ impl Session {
         // Both record the address of the owner's mirror.
         cache::remove(self.dir.join(place).join("conda-meta")).await?;
         cache::remove(self.dir.join(PACKAGES)).await?;
-        Ok(format!("{place}/bin/python{version}"))
+        Ok(format!("{place}/bin/python3"))
     }
 
     fn tool(&self, program: PathBuf, args: &[&str], configuration: Configuration) -> Tool {

@@ -365,7 +365,8 @@ fn command(launch: &Launch, workspace: &Workspace, path: &Path) -> Command {
     let mut env: BTreeMap<&str, OsString> = ["HOME", "TMPDIR"]
         .map(|name| (name, temp_dir.clone().into()))
         .into();
-    env.insert("PWD", work_dir.as_os_str().to_owned());
+    // Unlike `PWD`, the second one stays when the job changes its directory.
+    env.extend(["PWD", "MESH30K_WORK_DIR"].map(|name| (name, work_dir.as_os_str().to_owned())));
     if launch.confinement == Confinement::Landlock {
         // Java ignores TMPDIR.
         env.insert(

@@ -5,8 +5,10 @@ use std::fs::{self, Permissions};
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::PathBuf;
 use std::process::Command;
+use std::sync::Arc;
 use std::time::Duration;
 
+use mesh30k_ledger::types::Hash;
 use mesh30k_native::{Confinement, Environments, Prefix, Resolved, Runner, RunnerSettings};
 use mesh30k_types::blob::BlobRef;
 use mesh30k_types::failure::{Failure, FailureCode};
@@ -94,8 +96,13 @@ impl Host {
             kind,
             platform: resolved.platform.clone(),
             lock: BlobRef::of(&resolved.lock),
+            wheels: None,
+            glibc_minor: None,
         };
-        self.environments.prepare(&environment, file.path()).await
+        let trees = Arc::new(|_: &Hash| Err(Failure::internal("there are no wheels")));
+        self.environments
+            .prepare(&environment, file.path(), trees)
+            .await
     }
 
     async fn build(&self, package: &str) -> Result<Prefix, Failure> {
@@ -218,6 +225,24 @@ async fn failures_are_typed_and_a_failed_build_is_not_repeated() {
         );
     }
     assert!(host.cached().is_empty());
+}
+
+#[tokio::test]
+async fn host_declines_code_for_a_newer_glibc() {
+    let host = Host::fake();
+    let mut environment = Environment {
+        kind: Conda,
+        platform: mesh30k_native::environment::platform(),
+        lock: BlobRef::of(b""),
+        wheels: None,
+        glibc_minor: Some(17),
+    };
+    host.environments.check(&environment).await.unwrap();
+
+    environment.glibc_minor = Some(200);
+    let failure = host.environments.check(&environment).await.unwrap_err();
+    assert_eq!(failure.code, FailureCode::Declined);
+    assert!(failure.detail.contains("glibc 2.200"), "{failure}");
 }
 
 #[tokio::test]

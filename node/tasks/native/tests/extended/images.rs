@@ -154,6 +154,8 @@ impl Images {
             kind: EnvironmentKind::Image,
             platform,
             lock: BlobRef::of(&listing.to_bytes()),
+            wheels: None,
+            glibc_minor: None,
         };
         let tree = InputTree {
             listing,

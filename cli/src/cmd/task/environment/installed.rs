@@ -1,0 +1,348 @@
+//! Reads the Python packages of a virtual or conda environment from their `.dist-info` directories,
+//! without starting its interpreter.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::io::{self, ErrorKind};
+use std::os::unix::fs::MetadataExt as _;
+use std::path::{Path, PathBuf};
+use std::{env, fs};
+
+use anyhow::{Context as _, Result, bail};
+use base64::Engine as _;
+use base64::engine::general_purpose::URL_SAFE_NO_PAD;
+use mesh30k_ledger::types::Hash;
+use mesh30k_native::environment::PythonVersion;
+use serde_json::Value;
+use sha2::{Digest as _, Sha256};
+use url::Url;
+
+use super::conda::CONDA_META;
+use crate::files::read_if_present;
+
+const PYVENV: &str = "pyvenv.cfg";
+
+/// The directory of a virtual or conda environment.
+#[derive(Debug, PartialEq, Eq)]
+pub(super) struct Prefix {
+    /// It is canonical.
+    pub(super) dir: PathBuf,
+}
+
+/// The Python of an environment, with its files. All paths are relative to the prefix.
+pub(super) struct Site<'a> {
+    pub(super) prefix: &'a Path,
+    pub(super) python: PythonVersion,
+    /// The `site-packages` directory, with a final slash.
+    pub(super) dir: String,
+    /// What is in that directory and in `bin`, without cached bytecode.
+    pub(super) listing: BTreeMap<String, Stamp>,
+}
+
+/// What changes when a file does.
+#[derive(Clone, Copy)]
+pub(super) struct Stamp {
+    pub(super) bytes: u64,
+    modified: (i64, i64),
+}
+
+/// An installed distribution.
+pub(super) struct Package {
+    /// It is normalised.
+    pub(super) name: String,
+    pub(super) version: String,
+    /// The name of its `.dist-info` directory, without that suffix.
+    pub(super) stem: String,
+    pub(super) origin: Origin,
+    /// The tags of the wheel from which it was installed, such as `py3-none-any`.
+    pub(super) tags: BTreeSet<String>,
+    /// Its files, each with the hash from `RECORD`, which may be empty.
+    pub(super) files: BTreeMap<String, String>,
+}
+
+#[derive(PartialEq, Eq)]
+pub(super) enum Origin {
+    /// Some index, which may be a private one.
+    Index,
+    /// A path, a URL or a repository.
+    Direct,
+    Editable(PathBuf),
+}
+
+impl Prefix {
+    pub(super) fn at(dir: &Path) -> Option<Self> {
+        let dir = dir.canonicalize().ok()?;
+        (dir.join(PYVENV).is_file() || dir.join(CONDA_META).is_dir()).then_some(Self { dir })
+    }
+
+    /// Returns the environment that the shell has activated. A virtual one may be on top of conda's.
+    pub(super) fn active() -> Option<Self> {
+        ["VIRTUAL_ENV", "CONDA_PREFIX"]
+            .into_iter()
+            .find_map(|name| Self::at(Path::new(&env::var_os(name)?)))
+    }
+
+    /// Returns the environment in whose `bin` a program is.
+    pub(super) fn of_program(path: &Path) -> Option<Self> {
+        let bin = path.parent().filter(|dir| dir.ends_with("bin"))?;
+        Self::at(&bin.join(".."))
+    }
+
+    /// Returns the environment among the entries of `dir`, unless there are several.
+    pub(super) fn only_one_in(dir: &Path) -> Option<Self> {
+        let entries = fs::read_dir(dir).ok()?.flatten();
+        let mut found = entries.filter_map(|entry| Self::at(&entry.path()));
+        found.next().filter(|_| found.next().is_none())
+    }
+
+    /// Returns whether Python also sees the packages of the interpreter that created this one.
+    pub(super) fn inherits_packages(&self) -> bool {
+        let settings = fs::read_to_string(self.dir.join(PYVENV)).unwrap_or_default();
+        settings.lines().any(|line| {
+            line == "include-system-site-packages = true" || line.starts_with("extends-environment")
+        })
+    }
+
+    /// Lists the environment's Python. Returns `None` if it has none.
+    pub(super) fn site(&self) -> Result<Option<Site<'_>>> {
+        let interpreter = self.dir.join("bin/python");
+        if self.dir.join(CONDA_META).is_dir() && !interpreter.exists() {
+            return Ok(None);
+        }
+        let site_dir = |python: PythonVersion| format!("lib/python{python}/site-packages/");
+        let has_site = |python: &PythonVersion| self.dir.join(site_dir(*python)).is_dir();
+
+        // The interpreter may be a copy, or a link to a Python that has been upgraded.
+        let mut versions = (0..=u8::MAX).map(|minor| PythonVersion { minor });
+        let python = python_version(&interpreter).filter(has_site);
+        let Some(python) = python.or_else(|| versions.rfind(has_site)) else {
+            bail!("it has no lib/python3.N/site-packages; hosts provide only the standard CPython");
+        };
+
+        let dir = site_dir(python);
+        let mut listing = BTreeMap::new();
+        for top in [dir.as_str(), "bin/"] {
+            list(&self.dir, top, &mut listing)?;
+        }
+        Ok(Some(Site {
+            prefix: &self.dir,
+            python,
+            dir,
+            listing,
+        }))
+    }
+
+    /// Returns a hash that changes whenever a package or one of the files in `site` does.
+    pub(super) fn fingerprint(&self, site: Option<&Site<'_>>) -> io::Result<Hash> {
+        let mut records = BTreeMap::new();
+        list(&self.dir, &format!("{CONDA_META}/"), &mut records)?;
+        let files = site.iter().flat_map(|site| &site.listing);
+        let mut hasher = blake3::Hasher::new();
+        for (path, stamp) in files.chain(&records) {
+            stamp.hash(path, &mut hasher);
+        }
+        Ok(Hash(hasher.finalize().into()))
+    }
+}
+
+impl Stamp {
+    pub(super) fn of(metadata: &fs::Metadata) -> Self {
+        Self {
+            bytes: metadata.len(),
+            modified: (metadata.mtime(), metadata.mtime_nsec()),
+        }
+    }
+
+    pub(super) fn hash(self, path: &str, hasher: &mut blake3::Hasher) {
+        hasher.update(path.as_bytes());
+        hasher.update(&self.bytes.to_le_bytes());
+        hasher.update(&self.modified.0.to_le_bytes());
+        hasher.update(&self.modified.1.to_le_bytes());
+    }
+}
+
+/// Adds the files and links below `top`, which ends with a slash and need not exist.
+fn list(prefix: &Path, top: &str, listing: &mut BTreeMap<String, Stamp>) -> io::Result<()> {
+    let mut pending = vec![top.to_owned()];
+    while let Some(dir) = pending.pop() {
+        let entries = match fs::read_dir(prefix.join(&dir)) {
+            Err(error) if error.kind() == ErrorKind::NotFound => continue,
+            entries => entries?,
+        };
+        for entry in entries {
+            let entry = entry?;
+            let path = format!("{dir}{}", entry.file_name().to_string_lossy());
+            if !entry.file_type()?.is_dir() {
+                listing.insert(path, Stamp::of(&entry.metadata()?));
+            } else if !path.ends_with("/__pycache__") {
+                pending.push(path + "/");
+            }
+        }
+    }
+    Ok(())
+}
+
+/// Returns the version in the name of the file to which `interpreter` leads.
+pub(super) fn python_version(interpreter: &Path) -> Option<PythonVersion> {
+    let real = interpreter.canonicalize().ok()?;
+    let name = real.file_name()?.to_str()?;
+    name.strip_prefix("python")?.parse().ok()
+}
+
+/// Returns a hash in the form that `RECORD` uses.
+pub(super) fn record_hash(content: &[u8]) -> String {
+    format!("sha256={}", URL_SAFE_NO_PAD.encode(Sha256::digest(content)))
+}
+
+impl Site<'_> {
+    /// Returns the packages that have a `RECORD`, except those among conda's files.
+    pub(super) fn packages(&self, of_conda: &BTreeSet<String>) -> Result<Vec<Package>> {
+        let mut packages: BTreeMap<String, Package> = BTreeMap::new();
+        for path in self.listing.keys() {
+            let inner = path.strip_prefix(&self.dir).unwrap_or_default();
+            let Some(stem) = inner.strip_suffix(".dist-info/RECORD") else {
+                continue;
+            };
+            // pip leaves names with a tilde after an interrupted upgrade.
+            if stem.contains(['/', '~']) || of_conda.contains(path) {
+                continue;
+            }
+
+            let package = self
+                .package(stem)
+                .with_context(|| format!("cannot read {stem}.dist-info"))?;
+            if let Some(other) = packages.insert(package.name.clone(), package) {
+                bail!(
+                    "it has both {}.dist-info and {stem}.dist-info; uninstall {} twice, and \
+                     install it again",
+                    other.stem,
+                    other.name
+                );
+            }
+        }
+        Ok(packages.into_values().collect())
+    }
+
+    fn package(&self, stem: &str) -> Result<Package> {
+        let (name, version) = stem.rsplit_once('-').context("its name has no version")?;
+        let info = self.prefix.join(format!("{}{stem}.dist-info", self.dir));
+
+        let mut files = BTreeMap::new();
+        let mut record = csv::ReaderBuilder::new()
+            .has_headers(false)
+            .flexible(true)
+            .from_path(info.join("RECORD"))?;
+        for row in record.records() {
+            let row = row?;
+            if let Some(path) = row.get(0).and_then(|path| self.within_prefix(path))
+                && !path.contains("/__pycache__/")
+            {
+                files.insert(path, row.get(1).unwrap_or_default().to_owned());
+            }
+        }
+
+        let origin = match read_if_present(&info.join("direct_url.json"))? {
+            Some(json) => editable_source(&json).map_or(Origin::Direct, Origin::Editable),
+            None => Origin::Index,
+        };
+        let wheel = read_if_present(&info.join("WHEEL"))?.unwrap_or_default();
+        let tags = String::from_utf8_lossy(&wheel)
+            .lines()
+            .filter_map(|line| line.strip_prefix("Tag:"))
+            .flat_map(|tag| expand_tags(tag.trim()))
+            .collect();
+
+        let words: Vec<_> = name
+            .split(['-', '_', '.'])
+            .filter(|it| !it.is_empty())
+            .collect();
+        Ok(Package {
+            name: words.join("-").to_lowercase(),
+            version: version.to_owned(),
+            stem: stem.to_owned(),
+            origin,
+            tags,
+            files,
+        })
+    }
+
+    /// Makes a path from `RECORD` relative to the prefix. Returns `None` if it leads outside.
+    fn within_prefix(&self, path: &str) -> Option<String> {
+        if path.starts_with('/') {
+            let real = Path::new(path).canonicalize().ok()?;
+            return Some(real.strip_prefix(self.prefix).ok()?.to_str()?.to_owned());
+        }
+        let mut names = Vec::new();
+        for name in self.dir.split('/').chain(path.split('/')) {
+            match name {
+                "" | "." => {}
+                ".." => drop(names.pop()?),
+                name => names.push(name),
+            }
+        }
+        Some(names.join("/"))
+    }
+
+    /// Returns whether a file of `package` was edited or deleted after the installation.
+    pub(super) fn is_modified(&self, package: &Package) -> bool {
+        let record = format!("{}{}.dist-info/RECORD", self.dir, package.stem);
+        let installed_at = self.listing.get(&record).map(|stamp| stamp.modified);
+        let is_modified = |(path, hash): (&String, &String)| match self.listing.get(path) {
+            None => true,
+            Some(stamp) if hash.is_empty() || Some(stamp.modified) <= installed_at => false,
+            Some(_) => !fs::read(self.prefix.join(path))
+                .is_ok_and(|content| record_hash(&content) == *hash),
+        };
+        let mut files = package.files.iter();
+        files.any(|file| file.0.starts_with(&self.dir) && is_modified(file))
+    }
+
+    /// Returns the canonical directories outside `site-packages` that `.pth` files put on Python's
+    /// path.
+    pub(super) fn outer_paths(&self) -> BTreeSet<PathBuf> {
+        let site = self.prefix.join(&self.dir);
+        let names = self
+            .listing
+            .keys()
+            .filter_map(|path| path.strip_prefix(&self.dir))
+            .filter(|name| {
+                !name.contains('/') && Path::new(name).extension() == Some("pth".as_ref())
+            });
+        let mut dirs = BTreeSet::new();
+        for name in names {
+            let text = fs::read_to_string(site.join(name)).unwrap_or_default();
+            let paths = text.lines().map(|line| site.join(line.trim_end()));
+            dirs.extend(paths.filter_map(|path| path.canonicalize().ok()));
+        }
+        dirs.retain(|dir| !dir.starts_with(&site));
+        dirs
+    }
+}
+
+/// Returns the directory that a `direct_url.json` names, if that is an editable install.
+fn editable_source(json: &[u8]) -> Option<PathBuf> {
+    let origin: Value = serde_json::from_slice(json).ok()?;
+    if !origin.pointer("/dir_info/editable")?.as_bool()? {
+        return None;
+    }
+    Url::parse(origin.get("url")?.as_str()?)
+        .ok()?
+        .to_file_path()
+        .ok()
+}
+
+/// Expands a compressed set of tags, such as `py2.py3-none-any`.
+pub(super) fn expand_tags(compressed: &str) -> Vec<String> {
+    let mut tags = Vec::new();
+    if let [pythons, abis, platforms] = compressed.split('-').collect::<Vec<_>>()[..] {
+        for python in pythons.split('.') {
+            for abi in abis.split('.') {
+                tags.extend(
+                    platforms
+                        .split('.')
+                        .map(|it| format!("{python}-{abi}-{it}")),
+                );
+            }
+        }
+    }
+    tags
+}

@@ -1,0 +1,443 @@
+//! Turns an installed environment into a lock file, and the wheels that hosts cannot download.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fs::{self, File};
+use std::io::{self, BufWriter};
+use std::os::unix::fs::PermissionsExt as _;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use anyhow::{Context as _, Result};
+use mesh30k_client::ApiClient;
+use mesh30k_ledger::types::Hash;
+use mesh30k_native::environment::{
+    LocalTools, Lock, PipLock, Wheel, glibc_minor, without_credentials,
+};
+use mesh30k_native::has_secret_name;
+use mesh30k_types::blob::BlobRef;
+use serde::{Deserialize, Serialize};
+use sha2::{Digest as _, Sha256};
+
+use super::Stored;
+use super::cache::Entry;
+use super::conda::Records;
+use super::editable::{self, Editable};
+use super::index::Index;
+use super::installed::{Origin, Package, Prefix, Site, record_hash};
+use super::wheel::WheelWriter;
+use crate::cmd::task::tree::summary;
+use crate::output::note;
+
+/// The package that holds the files that belong to no other one.
+const LOOSE_FILES: &str = "mesh30k-loose-files";
+/// What an installer writes into a `.dist-info` directory. It may have an address with credentials.
+const INSTALLER_FILES: [&str; 7] = [
+    "RECORD",
+    "WHEEL",
+    "INSTALLER",
+    "REQUESTED",
+    "direct_url.json",
+    "uv_cache.json",
+    "uv_build.json",
+];
+/// After the index has failed, it is asked again this much later.
+const LIFETIME_WITHOUT_INDEX: Duration = Duration::from_secs(3_600);
+/// Maximum number of names in a notice.
+const SHOWN_MAX: usize = 8;
+
+/// What a host needs in order to rebuild an environment.
+#[derive(Default, Serialize, Deserialize)]
+pub(super) struct Snapshot {
+    pub(super) lock: Lock,
+    /// The sent wheels, by the names of their packages. Their files are in the cache.
+    pub(super) wheels: BTreeMap<String, BlobRef>,
+    pub(super) glibc_minor: Option<u8>,
+    pub(super) editable: Vec<Editable>,
+    /// They are printed at each submission.
+    pub(super) notices: Vec<String>,
+    /// How long it stays in the cache, if it depends on more than its fingerprint.
+    pub(super) lifetime: Option<Duration>,
+}
+
+/// The copy of a project in which its environment was built, and the project itself.
+#[derive(Clone, Copy)]
+pub(super) struct Copied<'a> {
+    pub(super) copy: &'a Path,
+    pub(super) original: &'a Path,
+}
+
+/// Packs the wheels of one snapshot.
+struct Packer<'a> {
+    entry: &'a Entry,
+    site: &'a Site<'a>,
+    copied: Option<Copied<'a>>,
+    snapshot: Snapshot,
+    /// The links whose targets are not sent.
+    outer_links: Vec<String>,
+}
+
+pub(super) fn store_installed(client: &ApiClient, prefix: &Prefix) -> Result<Stored> {
+    let shown = prefix.dir.display();
+    note(format_args!("using the packages in {shown}"));
+    if prefix.inherits_packages() {
+        note(format_args!(
+            "warning: the job lacks the packages that {shown} inherits from another Python; \
+             install those that it needs in this environment"
+        ));
+    }
+
+    let entry = Entry::open(Hash::of(prefix.dir.as_os_str().as_encoded_bytes()))?;
+    let site = prefix.site()?;
+    let snapshot = entry.get_or_take(prefix.fingerprint(site.as_ref())?, || {
+        let conda = Records::read(&prefix.dir)?;
+        let mut snapshot = match &site {
+            Some(site) => take(&entry, &entry.tools(Vec::new())?, site, &conda.files, None)?,
+            None => Snapshot::default(),
+        };
+        entry.remove_tools()?;
+
+        // Without wheels, a host of a conda environment needs no uv.
+        let has_conda = !conda.packages.is_empty();
+        snapshot
+            .lock
+            .pip
+            .take_if(|pip| has_conda && pip.wheels.is_empty());
+        snapshot.lock.conda = conda.packages;
+        Ok(snapshot)
+    })?;
+    entry.store(client, snapshot)
+}
+
+/// Returns the snapshot of the Python packages in `site`, except for the files `of_conda`.
+pub(super) fn take(
+    entry: &Entry,
+    tools: &LocalTools,
+    site: &Site<'_>,
+    of_conda: &BTreeSet<String>,
+    copied: Option<Copied<'_>>,
+) -> Result<Snapshot> {
+    let packages = site.packages(of_conda)?;
+    let mut snapshot = Snapshot::default();
+
+    let mut wheels = Vec::new();
+    if packages.iter().any(|it| it.origin == Origin::Index) {
+        match Index::new(tools, site.python).and_then(|index| index.find_equal(site, &packages)) {
+            Ok(public) => wheels = public,
+            Err(failure) => {
+                snapshot.lifetime = Some(LIFETIME_WITHOUT_INDEX);
+                snapshot.notices.push(format!(
+                    "warning: all packages are sent from this machine, because PyPI cannot be \
+                     asked for them: {}",
+                    failure.detail
+                ));
+            }
+        }
+    }
+    snapshot.editable = editable::find(site, &packages, copied, &mut snapshot.notices);
+
+    let mut packer = Packer {
+        entry,
+        site,
+        copied,
+        snapshot,
+        outer_links: Vec::new(),
+    };
+    let unpublished: Vec<_> = packages
+        .iter()
+        .filter(|package| wheels.iter().all(|wheel| wheel.name != package.name))
+        .collect();
+    if !unpublished.is_empty() {
+        let names = summary(unpublished.iter().map(|it| &it.name), SHOWN_MAX);
+        note(format_args!("packing {names}, to send from this machine"));
+    }
+    for package in unpublished {
+        let packed = packer.pack(package, &BTreeMap::new());
+        wheels.push(packed.with_context(|| format!("cannot pack {}", package.name))?);
+    }
+    wheels.extend(packer.pack_loose_files(&packages, of_conda)?);
+    wheels.sort_by(|first, second| first.name.cmp(&second.name));
+
+    let mut snapshot = packer.snapshot;
+    if !packer.outer_links.is_empty() {
+        snapshot.notices.push(format!(
+            "warning: the job lacks {}, because a link to a directory or out of the environment is \
+             not followed; replace it with a copy",
+            summary(packer.outer_links.iter(), SHOWN_MAX)
+        ));
+    }
+    snapshot.lock.pip = Some(PipLock {
+        python: site.python,
+        wheels,
+    });
+    Ok(snapshot)
+}
+
+impl Packer<'_> {
+    /// Packs what no `RECORD` lists, such as eggs, `easy-install.pth` and downloaded data.
+    fn pack_loose_files(
+        &mut self,
+        packages: &[Package],
+        of_conda: &BTreeSet<String>,
+    ) -> Result<Option<Wheel>> {
+        let site = self.site;
+        let owned: BTreeSet<_> = packages.iter().flat_map(|it| it.files.keys()).collect();
+        let is_wanted = |path: &str| match path.strip_prefix(&site.dir) {
+            // The host's virtual environment has its own.
+            Some(name) => !name.starts_with("_virtualenv.") && !has_secret_name(Path::new(name)),
+            None => is_python_script(&site.prefix.join(path)),
+        };
+        let files: BTreeMap<_, _> = site
+            .listing
+            .keys()
+            .filter(|path| !owned.contains(path) && !of_conda.contains(*path) && is_wanted(path))
+            .map(|path| (path.clone(), String::new()))
+            .collect();
+        let mut generated = editable::support_files(&self.snapshot.editable)?;
+        if files.is_empty() && generated.is_empty() {
+            return Ok(None);
+        }
+
+        let package = Package {
+            name: LOOSE_FILES.to_owned(),
+            version: "0".to_owned(),
+            stem: format!("{}-0", LOOSE_FILES.replace('-', "_")),
+            origin: Origin::Direct,
+            tags: BTreeSet::new(),
+            files,
+        };
+        generated.insert(
+            format!("{}.dist-info/METADATA", package.stem),
+            format!("Metadata-Version: 2.1\nName: {LOOSE_FILES}\nVersion: 0\n").into_bytes(),
+        );
+        self.pack(&package, &generated).map(Some)
+    }
+
+    /// Writes the wheel of a package. The names in `generated` are relative to `site-packages`.
+    fn pack(&mut self, package: &Package, generated: &BTreeMap<String, Vec<u8>>) -> Result<Wheel> {
+        let stem = &package.stem;
+        let info = format!("{stem}.dist-info/");
+        let path = self.entry.wheel_path(&package.name);
+        let mut wheel = WheelWriter::new(BufWriter::new(File::create(&path)?), stem);
+
+        for (file, hash) in &package.files {
+            let Some((mut content, is_executable)) = self.read(file, hash)? else {
+                continue;
+            };
+            let name = if let Some(name) = file.strip_prefix(&self.site.dir) {
+                match name.strip_prefix(&info) {
+                    Some(inner) if INSTALLER_FILES.contains(&inner) => continue,
+                    Some("METADATA") => {
+                        content = without_private_addresses(&content);
+                        name.to_owned()
+                    }
+                    Some(_) => name.to_owned(),
+                    None if generated.contains_key(name) => continue,
+                    None => format!("{stem}.data/purelib/{name}"),
+                }
+            } else if let Some(name) = file.strip_prefix("bin/").filter(|it| !it.contains('/')) {
+                if let Some(code) = after_python_shebang(&content) {
+                    content = [b"#!python\n", code].concat();
+                }
+                format!("{stem}.data/scripts/{name}")
+            } else {
+                format!("{stem}.data/data/{file}")
+            };
+
+            if let (Some(copied), Origin::Editable(_)) = (self.copied, &package.origin) {
+                content = copied.with_original_paths(content);
+            }
+            self.snapshot.glibc_minor = self.snapshot.glibc_minor.max(glibc_minor(&content));
+            wheel.add(&name, &content, is_executable)?;
+        }
+        for (name, content) in generated {
+            wheel.add(name, content, false)?;
+        }
+        wheel.finish()?;
+
+        let packed = fs::read(&path)?;
+        self.snapshot
+            .wheels
+            .insert(package.name.clone(), BlobRef::of(&packed));
+        Ok(Wheel {
+            name: package.name.clone(),
+            version: package.version.clone(),
+            sha256: vec![hex::encode(Sha256::digest(&packed))],
+            is_sent: true,
+        })
+    }
+
+    /// Returns the content of a file and its executable bit, or `None` if it is not to be sent.
+    ///
+    /// uv can install links into its cache. Their content has the recorded `hash`, so it is no
+    /// secret from whoever made the link.
+    fn read(&mut self, file: &str, hash: &str) -> io::Result<Option<(Vec<u8>, bool)>> {
+        let Ok(real) = self.site.prefix.join(file).canonicalize() else {
+            return Ok(None);
+        };
+        let metadata = real.metadata()?;
+        let is_inside = real.starts_with(self.site.prefix);
+        if metadata.is_file() && (is_inside || !hash.is_empty()) {
+            let content = fs::read(&real)?;
+            if is_inside || record_hash(&content) == hash {
+                return Ok(Some((content, metadata.permissions().mode() & 0o100 != 0)));
+            }
+        }
+        self.outer_links.push(file.to_owned());
+        Ok(None)
+    }
+}
+
+impl Copied<'_> {
+    /// Returns the path in the project that corresponds to one in the copy.
+    pub(super) fn original_of(self, path: &Path) -> Option<PathBuf> {
+        let inner = path.strip_prefix(self.copy).ok()?;
+        Some(
+            self.original
+                .components()
+                .chain(inner.components())
+                .collect(),
+        )
+    }
+
+    fn with_original_paths(self, content: Vec<u8>) -> Vec<u8> {
+        match str::from_utf8(&content) {
+            Ok(text) => text
+                .replace(
+                    &*self.copy.to_string_lossy(),
+                    &self.original.to_string_lossy(),
+                )
+                .into_bytes(),
+            Err(_) => content,
+        }
+    }
+}
+
+/// A requirement may name a repository together with its password.
+fn without_private_addresses(metadata: &[u8]) -> Vec<u8> {
+    let clean = |line: &str| {
+        if line.starts_with("Requires-Dist:") {
+            without_credentials(line)
+        } else {
+            line.to_owned()
+        }
+    };
+    let text = String::from_utf8_lossy(metadata);
+    let cleaned: String = text.split_inclusive('\n').map(clean).collect();
+    cleaned.into_bytes()
+}
+
+fn is_python_script(path: &Path) -> bool {
+    path.symlink_metadata().is_ok_and(|file| file.is_file())
+        && fs::read(path).is_ok_and(|content| after_python_shebang(&content).is_some())
+}
+
+/// Returns a Python script without the lines that name its interpreter, or `None` for another file.
+fn after_python_shebang(content: &[u8]) -> Option<&[u8]> {
+    // Installers go through the shell if the interpreter's path is long, or has a space.
+    let lines = if content.starts_with(b"#!/bin/sh\n'''exec'") {
+        3
+    } else {
+        1
+    };
+    let code = content
+        .splitn(lines + 1, |byte| *byte == b'\n')
+        .nth(lines)?;
+    let start = String::from_utf8_lossy(content.strip_suffix(code)?);
+    (start.starts_with("#!") && start.contains("python")).then_some(code)
+}
+
+#[cfg(test)]
+mod tests {
+    use std::process::Command;
+
+    use super::*;
+
+    /// A virtual environment with an editable install, and with what a hostile project would add.
+    const SETUP: &str = r#"site=venv/lib/python3.11/site-packages; info=$site/My_Lab-1.0.dist-info
+        mkdir -p venv/bin $info lab/src; touch venv/pyvenv.cfg lab/setup.py $site/egg.py
+        echo hunter2 >secret; ln -s "$PWD/secret" $site/linked.py; ln -s "$PWD/secret" $site/loose.py
+        echo "$PWD/lab/src" >$site/lab.pth; echo /etc >$site/other.pth
+        printf '#!%s/venv/bin/python\nmain()\n' "$PWD" >venv/bin/lab
+        printf '\177ELF\0GLIBC_2.34\0' >$site/fast.so
+        echo 'Requires-Dist: a @ https://me:hunter2@a.org/a.whl' >$info/METADATA
+        echo "{\"url\": \"file://$PWD/lab\", \"dir_info\": {\"editable\": true}}" >$info/direct_url.json
+        printf '%s,sha256=0,0\n' lab.pth linked.py fast.so ../../../bin/lab ../../../../secret "$PWD/secret" \
+            My_Lab-1.0.dist-info/METADATA My_Lab-1.0.dist-info/RECORD My_Lab-1.0.dist-info/direct_url.json >$info/RECORD"#;
+
+    fn sh(dir: &Path, script: &str) -> String {
+        let mut shell = Command::new("sh");
+        let output = shell
+            .args(["-ec", script])
+            .current_dir(dir)
+            .output()
+            .unwrap();
+        assert!(output.status.success(), "{output:?}");
+        String::from_utf8(output.stdout).unwrap()
+    }
+
+    fn snapshot(dir: &Path) -> Snapshot {
+        let prefix = Prefix::at(&dir.join("venv")).unwrap();
+        let site = prefix.site().unwrap().unwrap();
+        let entry = Entry::open_in(&dir.join("cache"), Hash::of(b"")).unwrap();
+        let tools = entry.tools(Vec::new()).unwrap();
+        let fingerprint = prefix.fingerprint(Some(&site)).unwrap();
+        entry
+            .get_or_take(fingerprint, || {
+                take(&entry, &tools, &site, &BTreeSet::new(), None)
+            })
+            .unwrap()
+    }
+
+    /// Returns a directory with the environment, whose wheels are unpacked in `out`.
+    fn unpacked() -> (tempfile::TempDir, Snapshot) {
+        let dir = tempfile::tempdir().unwrap();
+        sh(dir.path(), SETUP);
+        let snapshot = snapshot(dir.path());
+        sh(
+            dir.path(),
+            "for wheel in cache/*/wheels/*; do python3 -m zipfile -e $wheel out; done",
+        );
+        (dir, snapshot)
+    }
+
+    #[test]
+    fn wheels_have_the_installed_files_and_no_secrets() {
+        let (dir, snapshot) = unpacked();
+        assert_eq!(
+            Vec::from_iter(snapshot.wheels.keys()),
+            [LOOSE_FILES, "my-lab"]
+        );
+        assert_eq!(snapshot.glibc_minor, Some(34));
+        assert_eq!(snapshot.editable.len(), 1);
+        let notices = snapshot.notices.join("\n");
+        assert!(
+            ["/etc", "linked.py", "loose.py"]
+                .iter()
+                .all(|it| notices.contains(it))
+        );
+
+        let script =
+            "ls out/*/purelib/egg.py >/dev/null; grep -r hunter2 out || cat out/*/scripts/lab";
+        assert_eq!(sh(dir.path(), script), "#!python\nmain()\n");
+    }
+
+    #[test]
+    fn lock_changes_only_with_the_content() {
+        let (dir, first) = unpacked();
+        sh(dir.path(), "touch -d 2020-01-01 venv/lib/*/*/egg.py");
+        assert_eq!(snapshot(dir.path()).lock, first.lock);
+
+        sh(dir.path(), "echo edited | tee venv/lib/*/*/egg.py");
+        assert_ne!(snapshot(dir.path()).lock, first.lock);
+    }
+
+    #[test]
+    fn editable_install_follows_its_sources_to_another_path() {
+        let (dir, _) = unpacked();
+        let script = r#"mkdir job; cp -r lab job/moved; echo 'print("moved")' >job/moved/src/lab.py
+            echo 'print("original")' >lab/src/lab.py; cp out/*/purelib/lab.pth out
+            export MESH30K_WORK_DIR=$PWD/job MESH30K_EDITABLE="$(printf '%s\n./moved' "${PWD#/}/lab")"
+            python3 -I -c 'import site; site.addsitedir("out"); import lab'"#;
+        assert_eq!(sh(dir.path(), script), "moved\n");
+    }
+}
