@@ -224,6 +224,8 @@ impl Shell {
         command
             .env("HOME", &self.home)
             .env("XDG_DATA_HOME", self.home.join("data"))
+            .env_remove("VIRTUAL_ENV")
+            .env_remove("CONDA_PREFIX")
             .env_remove("RUST_LOG");
         // The tests must also pass on a hot laptop that runs on battery.
         command

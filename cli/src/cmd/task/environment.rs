@@ -32,7 +32,7 @@ use mesh30k_types::native::Environment;
 use serde_json::json;
 
 use self::editable::Editable;
-use self::files::{EnvironmentFile, PYPROJECT};
+use self::files::{EnvironmentFile, PYPROJECT, UV_LOCK, VENV};
 use self::installed::{Prefix, python_version};
 use super::tree::{Mounts, repository_top};
 use crate::output::note;
@@ -99,8 +99,9 @@ pub(super) fn implied(args: &mut Vec<String>, is_project: bool) -> Result<Option
     let active = Prefix::active();
     let prefix = if command.contains('/') {
         // Any other path may be meant for the hosts.
-        Prefix::of_program(Path::new(command))
-            .filter(|prefix| prefix.dir.starts_with(&current) || active.as_ref() == Some(prefix))
+        Prefix::of_program(Path::new(command)).filter(|prefix| {
+            prefix.dir.starts_with(repository_top(&current)) || active.as_ref() == Some(prefix)
+        })
     } else {
         active.filter(|prefix| prefix.dir.join("bin").join(&*command).is_file())
     };
@@ -131,7 +132,30 @@ fn as_uv_run(args: &mut Vec<String>) -> Result<Option<String>> {
         Some(command) if !command.starts_with('-') => {}
         _ => bail!("a job cannot apply the options of `uv run`; {ADVICE}"),
     }
-    Ok(files::is_uv_project(Path::new(""))?.then(|| PYPROJECT.to_owned()))
+    if !files::is_uv_project(Path::new(""))? {
+        return Ok(None);
+    }
+
+    // `uv run` keeps the extras that `.venv` has, but first applies changes to the project's files.
+    let modified = |path: &Path| path.metadata().and_then(|file| file.modified()).ok();
+    let mut synced_at = None;
+    if let Some(prefix) = Prefix::at(Path::new(VENV))
+        && let Some(site) = prefix.site()?
+    {
+        synced_at = modified(&prefix.dir.join(site.dir));
+    }
+    let changed_at = modified(Path::new(PYPROJECT)).max(modified(Path::new(UV_LOCK)));
+    let source = if synced_at >= changed_at {
+        VENV
+    } else {
+        PYPROJECT
+    };
+    Ok(Some(source.to_owned()))
+}
+
+/// Returns whether `path` is in the `bin` of a virtual or conda environment.
+pub(super) fn has_program(path: &Path) -> bool {
+    Prefix::of_program(path).is_some()
 }
 
 /// Gives `program` the environment that the user has chosen, or else the project's. Adds the files
@@ -150,7 +174,15 @@ pub(super) fn apply(
     let source = match chosen {
         Some(argument) => Source::named(argument)?,
         None if is_project => Source::of_project(&current).context(ADVICE)?,
-        None => None,
+        None => {
+            if let Some(Prefix { dir }) = Prefix::active() {
+                note(format_args!(
+                    "hint: the job has the host's packages; for yours, add --environment {}",
+                    dir.display()
+                ));
+            }
+            None
+        }
     };
     let Some(source) = source else {
         return Ok(());
@@ -185,7 +217,7 @@ impl Source {
         let top = repository_top(root);
         let mut dirs = root.ancestors().take_while(|dir| dir.starts_with(&top));
         let installed = Prefix::active()
-            .or_else(|| dirs.find_map(|dir| Prefix::at(&dir.join(".venv"))))
+            .or_else(|| dirs.find_map(|dir| Prefix::at(&dir.join(VENV))))
             .or_else(|| Prefix::only_one_in(root));
         match installed {
             // The packages of another system are of no use to a host.

@@ -437,6 +437,9 @@ fn reference(
             inner.is_empty() || inner == TMP || SYSTEM_DIRS.iter().any(|dir| is_below(inner, dir));
         return (!is_system).then_some(Reference::Unsent);
     };
+    if is_project && super::environment::has_program(&current.join(&name)) {
+        return None;
+    }
     // Nothing can be mounted below a link, so a path that leads through one stands for its target.
     let inner = target.strip_prefix(current).ok();
     let is_link = |name: &str| matches!(mounted.get(name), Some(LocalEntry::Link { .. }));

@@ -32,7 +32,8 @@ use crate::output::note;
 
 pub(super) const PYPROJECT: &str = "pyproject.toml";
 const SETUP_PY: &str = "setup.py";
-const UV_LOCK: &str = "uv.lock";
+pub(super) const UV_LOCK: &str = "uv.lock";
+pub(super) const VENV: &str = ".venv";
 const PYTHON_VERSION: &str = ".python-version";
 /// What `--project` uses, in this order and before a `pyproject.toml`.
 const USUAL_FILES: [&str; 4] = [
@@ -277,11 +278,14 @@ impl EnvironmentFile {
                 copy: &copy,
                 file: copy.join(&inner),
             };
-            let snapshot = build.take(&entry, &self.content, python, root)?;
+            let snapshot = build.take(&entry, &self.content, python, root).context(
+                "uv sees only the files that --project would send; if that is the cause, install \
+                 the environment yourself, and activate it",
+            )?;
 
             // The copy has the products of editable installs, and uv's cache speeds up the next
             // build of a project that has changed.
-            remove_tree(&copy.join(".venv"))?;
+            remove_tree(&copy.join(VENV))?;
             drop(tools);
             if self.is_self_contained() {
                 entry.remove_tools()?;
@@ -348,12 +352,12 @@ impl Build<'_> {
     ) -> Result<Snapshot> {
         let dir = self.file.parent().unwrap_or(self.copy);
         let mut conda = CondaSolution::default();
-        let mut venv = self.copy.join(".venv");
+        let mut venv = self.copy.join(VENV);
         let public = match content {
             Content::Project { extras } if is_uv_project(dir)? => {
                 self.sync(dir, extras, python)?;
-                if dir.join(".venv").exists() {
-                    venv = dir.join(".venv");
+                if dir.join(VENV).exists() {
+                    venv = dir.join(VENV);
                 }
                 Vec::new()
             }
@@ -421,7 +425,7 @@ impl Build<'_> {
         python: Option<PythonVersion>,
         conda: &CondaSolution,
     ) -> Result<Vec<Wheel>> {
-        let venv = self.copy.join(".venv");
+        let venv = self.copy.join(VENV);
         let interpreter = self.python_option(dir, python)?;
         self.uv(
             dir,
@@ -499,10 +503,27 @@ impl Build<'_> {
                 let Some((wanted, _)) = wanted.and_then(|(_, rest)| rest.split_once(" in ")) else {
                     return Err(failure.into());
                 };
-                self.tools.python(&wanted.replace(' ', ""))?
+                self.install_python(&wanted.replace(' ', ""))?
             }
         };
         Ok(format!("--python={}", path.trim()))
+    }
+
+    /// Returns the path of a Python from conda-forge. Later builds of the project reuse it.
+    fn install_python(&self, request: &str) -> Result<String> {
+        const RECORD: &str = "python.txt";
+
+        let record = fs::read_to_string(self.tools.dir().join(RECORD)).unwrap_or_default();
+        if let Some((known, path)) = record.split_once('\n')
+            && known == request
+        {
+            return Ok(path.to_owned());
+        }
+
+        self.tools.write(RECORD, "")?;
+        let path = self.tools.python(request)?;
+        self.tools.write(RECORD, &format!("{request}\n{path}"))?;
+        Ok(path)
     }
 
     fn uv(&self, dir: &Path, args: &[&str]) -> Result<String, Failure> {
