@@ -216,6 +216,11 @@ pub enum FileSource {
     Host,
     /// The latest checkpoint that this node has.
     Checkpoint,
+    /// The checkpoint before the last unconfirmed one from which the part has continued, or else the
+    /// one before the latest.
+    PreviousCheckpoint,
+    /// The last checkpoint whose save the program has confirmed.
+    ConfirmedCheckpoint,
 }
 
 /// Response to `GET /v1/tasks/{id}/parts/{part}/files`: the files that a native job has created or

@@ -30,6 +30,10 @@ pub const OPEN_PREFIX: &str = "open/";
 pub const WORK_DIR_LINK: &str = "work-dir";
 /// The paths of stdout and stderr in a checkpoint.
 pub const STREAMS: [&str; 2] = ["stdout", "stderr"];
+/// The file that a program creates in its checkpoint directory when a save is complete.
+pub const MARKER: &str = "COMPLETE";
+/// The interval at which an interactive job's files are saved by default, in milliseconds.
+pub const INTERACTIVE_INTERVAL_MS: u64 = 60_000;
 /// The shortest interval between checkpoints, in milliseconds.
 pub const INTERVAL_MS_MIN: u64 = 1_000;
 
@@ -48,8 +52,8 @@ pub const INTERVAL_MS_MIN: u64 = 1_000;
 #[serde(deny_unknown_fields)]
 pub struct CheckpointPolicy {
     /// A directory or a file, relative to the working directory. No checkpoint is taken while the
-    /// program writes there.
-    pub path: String,
+    /// program writes there. An interactive job needs none, because any change of its files counts.
+    pub path: Option<String>,
     /// The time between two checkpoints, in milliseconds.
     pub interval_ms: u64,
 }
@@ -63,16 +67,22 @@ pub struct Checkpoint {
     /// The run time that has led to it, including that of earlier runs. Of two checkpoints, the
     /// higher one wins.
     pub progress_ms: u64,
+    /// False if its host has only guessed that the program's save was complete.
+    pub is_confirmed: bool,
 }
 
 impl CheckpointPolicy {
     /// Checks the path and the interval.
     ///
     /// # Errors
-    /// Fails if the path could leave the working directory, or the interval is too short.
-    pub fn check(&self) -> Result<(), JobError> {
-        check_path(&self.path)
-            .map_err(|_| JobError::CheckpointPath(self.path.chars().take(100).collect()))?;
+    /// Fails if the path is missing or could leave the working directory, or the interval is too
+    /// short.
+    pub fn check(&self, is_interactive: bool) -> Result<(), JobError> {
+        if self.path.is_some() || !is_interactive {
+            let path = self.path.as_deref().unwrap_or_default();
+            check_path(path)
+                .map_err(|_| JobError::CheckpointPath(path.chars().take(100).collect()))?;
+        }
         if self.interval_ms < INTERVAL_MS_MIN {
             Err(JobError::CheckpointInterval(self.interval_ms))
         } else {

@@ -46,7 +46,8 @@ pub const UPGRADE_PROTOCOL: &str = "mesh30k-tunnel";
 #[serde(default, deny_unknown_fields)]
 pub struct Connectivity {
     /// Makes the job interactive. It gets a share of the CPU even on a busy host, and ends after
-    /// this many milliseconds without computing and without traffic from its submitter.
+    /// this many milliseconds without computing and without traffic from its submitter. Unless
+    /// it has ranks, its files are saved as checkpoints.
     pub idle_timeout_ms: Option<u64>,
     /// Lets the job call the mesh's models in its submitter's name.
     pub has_models: bool,
@@ -147,6 +148,11 @@ impl Connectivity {
     /// Returns whether the job needs no tunnels.
     pub const fn is_none(&self) -> bool {
         self.option().is_none()
+    }
+
+    /// Returns whether a person works in the job.
+    pub const fn is_interactive(&self) -> bool {
+        self.idle_timeout_ms.is_some()
     }
 
     /// Returns whether the job itself opens tunnels.

@@ -303,9 +303,9 @@ impl NativeJob {
             .map_or(Ok(()), check_working_dir)?;
         self.requirements().check()?;
         HostDir::check_all(&self.data.iter().chain(&self.caches).collect::<Vec<_>>())?;
-        self.checkpoint
-            .as_ref()
-            .map_or(Ok(()), CheckpointPolicy::check)?;
+        if let Some(policy) = &self.checkpoint {
+            policy.check(self.connectivity.is_interactive())?;
+        }
         check_invocation(encode(self).len(), &self.args, &self.env, &self.mounts)
     }
 }

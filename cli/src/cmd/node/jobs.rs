@@ -25,7 +25,7 @@ const HEADINGS: [&str; 10] = [
 
 const DRAIN_HELP: &str = "Example: mesh30k node drain --wait
 
-Jobs that have not started go back to their requesters, and jobs with --checkpoint save and move.
+Jobs that have not started go back to their requesters, and jobs with --checkpoint or --port save and move.
 Your own tasks run on other machines.
 The node keeps draining after a restart, until `node resume`.";
 

@@ -5,7 +5,7 @@ use std::io;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Result, bail, ensure};
-use clap::Args;
+use clap::{Args, ValueEnum};
 use mesh30k_api::routes;
 use mesh30k_api::tasks::{
     FileParams, FileSource, FilesParams, PartFileChunk, PartFiles, TaskStatus,
@@ -38,14 +38,22 @@ pub(crate) struct Files {
     /// Save the files in this directory.
     #[arg(long = "out", short = 'o', value_name = "DIR", value_parser = crate::files::directory)]
     output: Option<PathBuf>,
-    /// Use the last checkpoint, which is never half written
-    /// [default: only if the part is not running]
-    #[arg(long)]
-    from_checkpoint: bool,
+    /// Use the last checkpoint, or an earlier one [default: only if the part is not running]
+    #[arg(long, value_name = "WHICH", num_args = 0..=1, require_equals = true)]
+    #[arg(default_missing_value = "last")]
+    from_checkpoint: Option<Kept>,
     /// Trust the host: do not add .untrusted to the names of source code, hidden files and files of
     /// unknown types.
     #[arg(long, requires = "output")]
     keep_names: bool,
+}
+
+/// One of the checkpoints that a part keeps.
+#[derive(Clone, Copy, ValueEnum)]
+enum Kept {
+    Last,
+    Previous,
+    Confirmed,
 }
 
 /// The selected files of one part.
@@ -69,10 +77,14 @@ impl Files {
         let path = self.path.as_deref().unwrap_or_default();
         let query = FilesParams {
             path: path.to_owned(),
-            source: self.from_checkpoint.then_some(FileSource::Checkpoint),
+            source: self.from_checkpoint.map(|kept| match kept {
+                Kept::Last => FileSource::Checkpoint,
+                Kept::Previous => FileSource::PreviousCheckpoint,
+                Kept::Confirmed => FileSource::ConfirmedCheckpoint,
+            }),
         };
         let files = client.call(routes::PART_FILES.at(&task.id, part).query(&query))?;
-        if files.source == FileSource::Checkpoint && !self.from_checkpoint {
+        if files.source == FileSource::Checkpoint && self.from_checkpoint.is_none() {
             note(
                 "The part is not running or its host does not answer, so this is its last \
                  checkpoint.",
@@ -185,7 +197,7 @@ impl Selection {
             .call(routes::PART_FILE.at(&self.task, self.part).query(&query))?;
 
         let first_version = self.version.get_or_init(|| chunk.version.clone());
-        if self.files.source == FileSource::Checkpoint && chunk.version != *first_version {
+        if self.files.source != FileSource::Host && chunk.version != *first_version {
             bail!(
                 "a newer checkpoint has replaced this one, so the copy is incomplete; run the \
                  command again"

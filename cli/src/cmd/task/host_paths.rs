@@ -43,7 +43,8 @@ pub(super) fn check(client: &ApiClient, spec: &mut TaskSpec) -> Result<()> {
         if program
             .checkpoint
             .as_ref()
-            .is_some_and(|policy| Path::new(&policy.path).starts_with(link))
+            .and_then(|policy| policy.path.as_ref())
+            .is_some_and(|path| Path::new(path).starts_with(link))
         {
             bail!(
                 "--checkpoint lies in {link}, which never leaves its host; save checkpoints in \

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::env::VarError;
 
 use anyhow::{Result, bail};
-use clap::Args;
+use clap::{ArgGroup, Args};
 use mesh30k_api::tasks::{Program, Secrets};
 use mesh30k_client::ApiClient;
 use mesh30k_types::checkpoint::CheckpointPolicy;
@@ -31,6 +31,7 @@ const IDLE_TIMEOUT_MS_DEFAULT: u64 = 3_600_000;
 const MANY_PARTS: [&str; 4] = ["each", "array", "split", "all"];
 
 #[derive(Args)]
+#[command(group = ArgGroup::new("saved").args(["checkpoint", "port"]).multiple(true))]
 pub(super) struct JobArgs {
     /// Run a native job in a copy of the current directory, with the files that git tracks or would
     /// add.
@@ -82,7 +83,7 @@ pub(super) struct JobArgs {
     /// Forward a local port to this port of the job, such as 8888 or 9000:8888; can be repeated.
     ///
     /// Only you can connect. The job gets a share of the CPU even on a busy host, and ends when it
-    /// is idle.
+    /// is idle. Its files are saved every minute, and when its host stops it.
     #[arg(long, value_name = "[LOCAL:]PORT", conflicts_with_all = MANY_PARTS, help_heading = "Tunnels")]
     pub(super) port: Vec<PortMapping>,
     /// End a job with --port after this time without traffic and computation, with a warning before
@@ -125,11 +126,12 @@ pub(super) struct JobArgs {
     /// the first run starts with it.
     #[arg(long, value_name = "PATH", value_parser = job_path, help_heading = "Checkpoints")]
     checkpoint: Option<String>,
-    /// Copy a checkpoint off the host this often [default: 10m]
+    /// Copy a checkpoint off the host this often [default: 10m, or 1m with only --port]
     #[arg(
         long,
         value_name = "DURATION",
-        requires = "checkpoint",
+        requires = "saved",
+        conflicts_with = "nodes",
         help_heading = "Checkpoints"
     )]
     checkpoint_interval: Option<Span>,
@@ -265,11 +267,13 @@ impl JobArgs {
     }
 
     fn checkpoint_policy(&self) -> Option<CheckpointPolicy> {
-        let interval_ms = self
-            .checkpoint_interval
-            .map_or(CHECKPOINT_INTERVAL_MS_DEFAULT, |span| span.ms);
+        let interval_ms = match (self.checkpoint_interval, &self.checkpoint) {
+            (Some(span), _) => span.ms,
+            (None, Some(_)) => CHECKPOINT_INTERVAL_MS_DEFAULT,
+            (None, None) => return None,
+        };
         Some(CheckpointPolicy {
-            path: self.checkpoint.clone()?,
+            path: self.checkpoint.clone(),
             interval_ms,
         })
     }

@@ -20,6 +20,7 @@ mod tests;
 use std::ffi::{OsStr, OsString};
 use std::fs::{File, Permissions};
 use std::io::{self, ErrorKind, Write as _};
+use std::os::fd::{AsFd, BorrowedFd};
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Component, Path, PathBuf};
 
@@ -82,6 +83,12 @@ impl FileId {
 
     fn at(path: &Path) -> io::Result<Self> {
         Ok(Self::of(&Metadata::from_just_metadata(path.metadata()?)))
+    }
+}
+
+impl AsFd for ConfinedDir {
+    fn as_fd(&self) -> BorrowedFd<'_> {
+        self.dir.as_fd()
     }
 }
 

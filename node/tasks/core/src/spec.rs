@@ -11,7 +11,7 @@ use mesh30k_ledger::features::escrow::Mandate;
 use mesh30k_ledger::types::{AccountId, AgentId, Hash, NodeId, Purpose, Skill, SpanMs, Uftns};
 use mesh30k_types::agent_name::AgentName;
 use mesh30k_types::blob::BlobRef;
-use mesh30k_types::checkpoint::CheckpointPolicy;
+use mesh30k_types::checkpoint::{CheckpointPolicy, INTERACTIVE_INTERVAL_MS};
 use mesh30k_types::connectivity::{Connectivity, Ranks};
 use mesh30k_types::host_dir::HostDir;
 use mesh30k_types::job::{ENGINE_VERSION, Job, JobError, Limits, Mount};
@@ -353,9 +353,7 @@ impl TaskSpec {
             Program::Wasm(_) => is_repeatable,
             Program::Native(native) => {
                 let connectivity = native.connectivity;
-                is_repeatable
-                    && connectivity.idle_timeout_ms.is_none()
-                    && connectivity.ranks.is_none()
+                is_repeatable && !connectivity.is_interactive() && connectivity.ranks.is_none()
             }
             Program::Agent(_) => false,
         }
@@ -701,8 +699,19 @@ impl NativeProgram {
             needs_network: self.needs_network,
             needs_confinement: self.needs_confinement,
             connectivity: self.connectivity,
-            checkpoint: self.checkpoint.clone(),
+            checkpoint: self.checkpoint_policy(),
         }
+    }
+
+    /// A person's work is not repeatable, so an interactive job always has checkpoints. Ranks
+    /// cannot continue from any.
+    fn checkpoint_policy(&self) -> Option<CheckpointPolicy> {
+        let is_saved = self.connectivity.is_interactive() && self.connectivity.ranks.is_none();
+        let default = is_saved.then_some(CheckpointPolicy {
+            path: None,
+            interval_ms: INTERACTIVE_INTERVAL_MS,
+        });
+        self.checkpoint.clone().or(default)
     }
 }
 

@@ -14,7 +14,7 @@ use std::time::Duration;
 use borsh::{BorshDeserialize, BorshSerialize};
 use mesh30k_ledger::types::Hash;
 use mesh30k_types::blob::Tree;
-use mesh30k_types::checkpoint::CheckpointPolicy;
+use mesh30k_types::checkpoint::{Checkpoint, CheckpointPolicy};
 use mesh30k_types::connectivity::Connectivity;
 use mesh30k_types::failure::Failure;
 use mesh30k_types::host_dir::HostDir;
@@ -274,7 +274,7 @@ pub(crate) enum UnpackError {
 #[derive(Clone, BorshSerialize, BorshDeserialize)]
 pub(crate) struct CheckpointPlan {
     pub(crate) policy: CheckpointPolicy,
-    pub(crate) resume: Option<Hash>,
+    pub(crate) resume: Option<Checkpoint>,
     pub(crate) staging: HostPath,
 }
 

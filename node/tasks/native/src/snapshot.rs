@@ -8,13 +8,13 @@ use std::path::{Path, PathBuf};
 use std::{fs, io};
 
 use borsh::{BorshDeserialize, BorshSerialize};
-use mesh30k_ledger::types::Hash;
+use mesh30k_types::checkpoint::Checkpoint;
 use tokio::sync::watch;
 
 /// What a run needs for its checkpoints.
 pub struct Checkpointing {
     /// The checkpoint to continue from. The run's [`TreeSource`](crate::TreeSource) provides it.
-    pub resume: Option<Hash>,
+    pub resume: Option<Checkpoint>,
     /// The path of a [`Staging`] that outlives the run.
     pub staging: PathBuf,
     pub news: watch::Sender<SnapshotNews>,
@@ -33,12 +33,14 @@ pub struct SnapshotNews {
 pub struct Snapshot {
     /// For how long this run had run.
     pub ran_ms: u64,
+    /// See [`Checkpoint::is_confirmed`].
+    pub is_confirmed: bool,
     /// Each entry has its modification time, in nanoseconds since 1970.
     pub entries: BTreeMap<String, (SnapshotEntry, Option<i64>)>,
 }
 
 /// One path of a [`Snapshot`].
-#[derive(Clone, Debug, BorshSerialize, BorshDeserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize)]
 pub enum SnapshotEntry {
     /// `copy` selects a file of the [`Staging`].
     File {

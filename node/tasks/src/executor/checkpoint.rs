@@ -81,9 +81,8 @@ impl Importer {
     ) -> Result<(Self, Checkpointing), Failure> {
         let staging = services.native.create_staging()?;
         let (sender, news) = watch::channel(SnapshotNews::default());
-        let resume = options.resume.map(|checkpoint| checkpoint.tree.hash);
         let checkpointing = Checkpointing {
-            resume,
+            resume: options.resume,
             staging: staging.path().to_owned(),
             news: sender,
         };
@@ -154,6 +153,7 @@ impl Importer {
         let checkpoint = Checkpoint {
             tree: root.blob(),
             progress_ms: self.resumed_ms.saturating_add(snapshot.ran_ms),
+            is_confirmed: snapshot.is_confirmed,
         };
         Ok(HeldCheckpoint {
             checkpoint,

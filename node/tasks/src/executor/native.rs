@@ -264,7 +264,9 @@ impl Executor {
         } else {
             needs.gpus
         };
-        let parked_max = job.checkpoint.as_ref().map(|_| {
+        // Moving a notebook would lose the variables of its kernels.
+        let movable = job.checkpoint.as_ref().filter(|it| it.path.is_some());
+        let parked_max = movable.map(|_| {
             if cards > 0 {
                 Duration::ZERO
             } else {

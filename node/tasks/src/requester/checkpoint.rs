@@ -109,7 +109,8 @@ impl SharedTask {
         if task.record().is_newer_checkpoint(part, &checkpoint) {
             tracing::debug!(part, %host, progress_ms = checkpoint.progress_ms, "stored a checkpoint");
             task.log(Event::Checkpointed { part, checkpoint });
-            task.checkpoints().insert(part, protection);
+            task.protect_checkpoint(part, checkpoint.tree, protection);
+            task.release_old_checkpoints(part);
         }
         Ok(())
     }

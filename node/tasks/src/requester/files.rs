@@ -47,17 +47,20 @@ impl Task {
                     .last()
                     .copied()
                     .filter(|_| record.ended().is_none()),
-                record.checkpoint(part),
+                match source {
+                    None | Some(FileSource::Checkpoint) => record.checkpoint(part),
+                    Some(FileSource::PreviousCheckpoint) => record.previous_checkpoint(part),
+                    Some(FileSource::ConfirmedCheckpoint) => record.confirmed_checkpoint(part),
+                    Some(FileSource::Host) => None,
+                },
             )
         };
-        let live = match run.filter(|_| source != Some(FileSource::Checkpoint)) {
+        let may_ask_host = matches!(source, None | Some(FileSource::Host));
+        let live = match run.filter(|_| may_ask_host) {
             Some(run) => self.query_host(&run, query.clone()).await,
             None => Ok(None),
         };
-        let answer = match (
-            live,
-            checkpoint.filter(|_| source != Some(FileSource::Host)),
-        ) {
+        let answer = match (live, checkpoint) {
             (Ok(Some(answer)), _) => Ok((FileSource::Host, answer)),
             (
                 Ok(None)
@@ -75,10 +78,10 @@ impl Task {
                     .executor
                     .read_task_listings(checkpoint.tree.size, read)
                     .await;
-                answer.map(|answer| (FileSource::Checkpoint, answer))
+                answer.map(|answer| (source.unwrap_or(FileSource::Checkpoint), answer))
             }
             (Err(failure), _) => Err(failure),
-            (Ok(None), None) => return Err(self.without_files(part)),
+            (Ok(None), None) => return Err(self.without_files(part, may_ask_host)),
         };
         answer.map_err(|failure| match failure.code {
             FailureCode::Declined => TaskError::NotFound(failure.detail),
@@ -101,12 +104,14 @@ impl Task {
             .await?)
     }
 
-    fn without_files(&self, part: u32) -> TaskError {
+    fn without_files(&self, part: u32, may_ask_host: bool) -> TaskError {
         let id = self.0.task.id().short();
         TaskError::Conflict(if self.part(part).is_some_and(|row| row.result.is_some()) {
             format!("part {part} has ended; get its files with `mesh30k task result {id}`")
-        } else {
+        } else if may_ask_host {
             format!("part {part} is not running; see `mesh30k task show {id}`")
+        } else {
+            format!("part {part} has no such checkpoint; see `mesh30k task show {id}`")
         })
     }
 }

@@ -32,10 +32,8 @@ pub(super) fn protect_blobs<'a>(
     for Task(SharedTask { task, .. }) in tasks {
         let record = task.record();
         for (part, checkpoint) in record.checkpoints() {
-            task.checkpoints().insert(
-                part,
-                context.services.blobs.protect(&[], &[checkpoint.tree]),
-            );
+            let protection = context.services.blobs.protect(&[], &[checkpoint.tree]);
+            task.protect_checkpoint(part, checkpoint.tree, protection);
         }
         let unread = record
             .results()

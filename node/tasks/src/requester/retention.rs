@@ -149,7 +149,7 @@ fn expire(task: &StoredTask, at: TimeMs) -> Retained {
     retained.is_needed |= task.as_dependency().is_some();
     if !retained.is_needed {
         task.outputs().clear();
-        task.checkpoints().clear();
+        task.release_all_checkpoints();
     }
     retained
 }

@@ -33,11 +33,9 @@ impl SharedTask {
     pub(super) fn finish(&self, part: u32, result: PartResult, output: Lease, is_free: bool) {
         self.remember(part, &result);
         self.keep_output(part, output);
-        if result.exit.code() == 0 {
-            self.task.checkpoints().remove(&part);
-        }
         let free_run = result.run.filter(|_| is_free);
         self.task.log(Event::Finished { part, result });
+        self.task.release_old_checkpoints(part);
 
         // Where work is paid, free runs stay off the ledger, and the next payment states the extra
         // runs.

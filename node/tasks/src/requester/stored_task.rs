@@ -57,8 +57,8 @@ pub(super) struct StoredTask {
     last_sync_ms: AtomicU64,
     /// The outputs that no client has read yet, by part. The leases protect them from eviction.
     outputs: Mutex<BTreeMap<u32, Lease>>,
-    /// Protects the checkpoint of each part from eviction.
-    checkpoints: Mutex<BTreeMap<u32, Protection>>,
+    /// Protects the checkpoints of each part from eviction, by the hashes of their trees.
+    checkpoints: Mutex<BTreeMap<u32, BTreeMap<Hash, Protection>>>,
     /// For an at-most-once task, the parts that were sent and not refused. The timeline may be too
     /// short to tell.
     sent: Mutex<BTreeSet<u32>>,
@@ -204,8 +204,22 @@ impl StoredTask {
         self.record().inherited()?.tree
     }
 
-    pub(super) fn checkpoints(&self) -> MutexGuard<'_, BTreeMap<u32, Protection>> {
-        self.checkpoints.lock()
+    pub(super) fn protect_checkpoint(&self, part: u32, tree: BlobRef, protection: Protection) {
+        let mut checkpoints = self.checkpoints.lock();
+        let protected = checkpoints.entry(part).or_default();
+        protected.insert(tree.hash, protection);
+    }
+
+    /// Ends the protection of the checkpoints that a part no longer keeps.
+    pub(super) fn release_old_checkpoints(&self, part: u32) {
+        let kept: Vec<_> = self.record().checkpoints_of(part).collect();
+        if let Some(protected) = self.checkpoints.lock().get_mut(&part) {
+            protected.retain(|hash, _| kept.iter().any(|kept| kept.tree.hash == *hash));
+        }
+    }
+
+    pub(super) fn release_all_checkpoints(&self) {
+        self.checkpoints.lock().clear();
     }
 
     pub(super) fn sent(&self) -> MutexGuard<'_, BTreeSet<u32>> {

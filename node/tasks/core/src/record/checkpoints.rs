@@ -1,8 +1,8 @@
-//! The checkpoints of a task's parts. A part keeps the one with the most progress, until it has
-//! succeeded.
+//! The checkpoints of a task's parts. A part continues from the one with the most progress. That may
+//! be torn, so the part also keeps the one before it, and the last confirmed one.
 
-use mesh30k_ledger::types::{TimeMs, plain_line};
-use mesh30k_types::checkpoint::Checkpoint;
+use mesh30k_ledger::types::{SpanMs, TimeMs, plain_line};
+use mesh30k_types::checkpoint::{Checkpoint, MARKER};
 
 use super::{Event, TaskRecord};
 use crate::status::Stage;
@@ -12,17 +12,57 @@ const WARNINGS_MAX: usize = 8;
 /// Maximum length of a warning that may contain a host's words.
 const WARNING_CHARS_MAX: usize = 400;
 
+/// The checkpoints that one part keeps.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct PartCheckpoints {
+    latest: Option<Checkpoint>,
+    previous: Option<Checkpoint>,
+    confirmed: Option<Checkpoint>,
+    doubt: Option<Doubt>,
+}
+
+/// The last time that a part continued from an unconfirmed checkpoint.
+#[derive(Clone, Copy, Debug)]
+struct Doubt {
+    progress_ms: u64,
+    /// Its user may read the warning days later, so newer checkpoints do not replace this one.
+    previous: Option<Checkpoint>,
+}
+
 impl TaskRecord {
     /// Returns the checkpoint from which a part's next run continues.
     pub fn checkpoint(&self, part: u32) -> Option<Checkpoint> {
-        self.checkpoints.get(&part).copied()
+        self.checkpoints.get(&part)?.latest
     }
 
-    /// Returns the parts that have a checkpoint, each with that.
+    /// Returns the checkpoint before the last unconfirmed one from which a part has continued, or
+    /// else the one before its latest.
+    pub fn previous_checkpoint(&self, part: u32) -> Option<Checkpoint> {
+        let kept = self.checkpoints.get(&part)?;
+        kept.doubt
+            .and_then(|doubt| doubt.previous)
+            .or(kept.previous)
+    }
+
+    /// Returns a part's last confirmed checkpoint.
+    pub fn confirmed_checkpoint(&self, part: u32) -> Option<Checkpoint> {
+        self.checkpoints.get(&part)?.confirmed
+    }
+
+    /// Returns the checkpoints that a part keeps. One may occur twice.
+    pub fn checkpoints_of(&self, part: u32) -> impl Iterator<Item = Checkpoint> {
+        let kept = self.checkpoints.get(&part).copied().unwrap_or_default();
+        let before_doubt = kept.doubt.and_then(|doubt| doubt.previous);
+        [kept.latest, kept.previous, kept.confirmed, before_doubt]
+            .into_iter()
+            .flatten()
+    }
+
+    /// Returns the checkpoints that all parts keep, each with its part.
     pub fn checkpoints(&self) -> impl Iterator<Item = (u32, Checkpoint)> {
         self.checkpoints
-            .iter()
-            .map(|(part, checkpoint)| (*part, *checkpoint))
+            .keys()
+            .flat_map(move |&part| self.checkpoints_of(part).map(move |kept| (part, kept)))
     }
 
     /// Returns whether a checkpoint would replace the part's. A host that was away may return with
@@ -62,9 +102,73 @@ impl TaskRecord {
         ))
     }
 
+    /// Says that a part has continued from an unconfirmed checkpoint, and what its user can do.
+    pub(super) fn unconfirmed_warning(&self) -> Option<String> {
+        let mut doubted = self
+            .checkpoints
+            .iter()
+            .filter_map(|(part, kept)| Some((part, kept.confirmed, kept.doubt?)));
+        let (part, confirmed, doubt) = doubted.next()?;
+        let parts = match doubted.count() {
+            0 => format!("part {part}"),
+            others => format!("part {part}, like {others} more,"),
+        };
+
+        let command = format!(
+            "mesh30k task files {} --part {part} --out DIR --from-checkpoint",
+            self.id.short()
+        );
+        let has_confirmed = confirmed.is_some_and(|it| it.progress_ms < doubt.progress_ms);
+        let earlier = match doubt.previous {
+            Some(previous) if has_confirmed && !previous.is_confirmed => format!(
+                "`{command}=previous` saves the one before it, and `=confirmed` the last confirmed \
+                 one"
+            ),
+            Some(_) => format!("`{command}=previous` saves the one before it"),
+            None => "there is no earlier one".to_owned(),
+        };
+        Some(format!(
+            "{parts} continued from an unconfirmed checkpoint after {}, which may mix the files of \
+             two saves; {earlier}. To confirm a save, rename it to the path of --checkpoint, or \
+             remove the file {MARKER} in that directory before the save and create it afterwards",
+            SpanMs(doubt.progress_ms)
+        ))
+    }
+
     pub(super) fn on_checkpointed(&mut self, part: u32, checkpoint: Checkpoint) {
-        if self.is_newer_checkpoint(part, &checkpoint) {
-            self.checkpoints.insert(part, checkpoint);
+        if !self.is_newer_checkpoint(part, &checkpoint) {
+            return;
+        }
+        let kept = self.checkpoints.entry(part).or_default();
+        kept.previous = kept.latest.replace(checkpoint);
+        if checkpoint.is_confirmed {
+            kept.confirmed = Some(checkpoint);
+        }
+    }
+
+    /// Notes that a new run of `part` continues from its checkpoint, if it has one.
+    pub(super) fn on_continued(&mut self, part: u32) {
+        if let Some(kept) = self.checkpoints.get_mut(&part)
+            && let Some(latest) = kept.latest.filter(|latest| !latest.is_confirmed)
+        {
+            kept.doubt = Some(Doubt {
+                progress_ms: latest.progress_ms,
+                previous: kept.previous,
+            });
+        }
+    }
+
+    /// Drops the checkpoints of a part that has succeeded, except those that a warning offers.
+    pub(super) fn drop_checkpoints(&mut self, part: u32) {
+        if let Some(kept) = self.checkpoints.remove(&part)
+            && kept.doubt.is_some()
+        {
+            let offered = PartCheckpoints {
+                latest: None,
+                previous: None,
+                ..kept
+            };
+            self.checkpoints.insert(part, offered);
         }
     }
 

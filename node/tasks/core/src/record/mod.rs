@@ -25,9 +25,9 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use mesh30k_ledger::features::escrow::{Mandate, TaskReceipt};
 use mesh30k_ledger::types::{Hash, NodeId, TimeMs, Uftns};
-use mesh30k_types::checkpoint::Checkpoint;
 use mesh30k_types::failure::{Failure, FailureCode};
 
+use self::checkpoints::PartCheckpoints;
 pub use self::event::{Event, Inherited, Submission};
 use self::group::Group;
 pub use self::liars::warning_about_other_tasks;
@@ -82,7 +82,7 @@ pub struct TaskRecord {
     histories: Vec<PartHistory>,
     /// The latest runs that were given up, with their hosts, oldest first.
     given_up: VecDeque<(NodeId, RunId)>,
-    checkpoints: BTreeMap<u32, Checkpoint>,
+    checkpoints: BTreeMap<u32, PartCheckpoints>,
     warnings: Vec<String>,
     /// The runs whose hosts had not delivered when the task ended.
     detached: BTreeSet<(u32, CandidateId)>,
@@ -481,6 +481,7 @@ impl TaskRecord {
             .chain(self.debt_warnings())
             .chain(self.version_warning())
             .chain(self.detached_warning())
+            .chain(self.unconfirmed_warning())
             .chain(self.checkpoint_warning())
             .collect()
     }
@@ -563,7 +564,7 @@ impl TaskRecord {
             self.keep_winner(at, part, run.host, run.agent);
         }
         if result.exit.code() == 0 {
-            self.checkpoints.remove(&part);
+            self.drop_checkpoints(part);
         }
         self.set(part, PartState::Done(Box::new(result)));
         if let Some(run) = origin.filter(|run| !run.is_verified && run.host != self.requester) {

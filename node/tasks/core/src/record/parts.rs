@@ -356,7 +356,10 @@ impl TaskRecord {
         let is_new = self
             .run_on(part, placed.on)
             .is_none_or(|run| run.id != placed.id);
-        self.give_up_runs(part, |run| is_new && run.on == placed.on);
+        if is_new {
+            self.on_continued(part);
+            self.give_up_runs(part, |run| run.on == placed.on);
+        }
         if let Some(PartState::Waiting { runs }) = self.parts.get_mut(part as usize)
             && let Some(history) = self.histories.get_mut(part as usize)
         {

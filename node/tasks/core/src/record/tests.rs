@@ -5,6 +5,7 @@ use mesh30k_ledger::records::Regions;
 use mesh30k_ledger::types::{AccountId, AgentId};
 use mesh30k_types::blob::BlobRef;
 use mesh30k_types::host_dir::HostDir;
+use mesh30k_types::checkpoint::Checkpoint;
 use mesh30k_types::job::{JobError, Limits};
 use mesh30k_types::output::Exit;
 use mesh30k_types::test_support::{context, key};
@@ -951,6 +952,7 @@ fn host_that_returns_with_an_old_checkpoint_does_not_replace_a_newer_one() {
     let checkpoint = |progress_ms: u64| Checkpoint {
         tree: BlobRef::of(&progress_ms.to_le_bytes()),
         progress_ms,
+        is_confirmed: true,
     };
     let mut record = TaskRecord::new(&submission());
     for progress_ms in [100, 300, 200] {
@@ -965,4 +967,37 @@ fn host_that_returns_with_an_old_checkpoint_does_not_replace_a_newer_one() {
     assert_eq!(record.checkpoint(0), Some(checkpoint(300)));
     record.apply(TimeMs(0), Event::CheckpointLost { part: 0 });
     assert!(record.is_newer_checkpoint(0, &checkpoint(1)) && record.warnings().len() == 1);
+}
+
+#[test]
+fn part_that_continues_from_a_guess_warns_and_keeps_the_earlier_checkpoints() {
+    let mut record = TaskRecord::new(&submission());
+    let save = |record: &mut TaskRecord, progress_ms: u64, is_confirmed| {
+        let checkpoint = Checkpoint {
+            tree: BlobRef::of(&progress_ms.to_le_bytes()),
+            progress_ms,
+            is_confirmed,
+        };
+        record.on_checkpointed(0, checkpoint);
+    };
+    save(&mut record, 1, true);
+    record.on_continued(0);
+    save(&mut record, 2, false);
+    save(&mut record, 3, false);
+    assert!(record.warnings().is_empty());
+
+    record.on_continued(0);
+    for progress_ms in 4..9 {
+        save(&mut record, progress_ms, false);
+    }
+    record.drop_checkpoints(0);
+
+    let kept = [
+        record.checkpoint(0),
+        record.previous_checkpoint(0),
+        record.confirmed_checkpoint(0),
+    ];
+    let progress = kept.map(|kept| kept.map(|it| it.progress_ms));
+    assert_eq!(progress, [None, Some(2), Some(1)]);
+    assert!(record.warnings().concat().contains("`=confirmed`"));
 }

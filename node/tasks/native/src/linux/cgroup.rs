@@ -62,14 +62,22 @@ fn enable_controllers(dir: &Path, leaf: &Path) -> io::Result<()> {
 pub(super) struct Cgroup(PathBuf);
 
 impl Cgroup {
-    pub(super) fn create(parent: &Path, memory_bytes: u64, tasks_max: u32) -> io::Result<Self> {
+    /// At the memory limit, the kernel kills all processes, or only the largest of an interactive
+    /// job.
+    pub(super) fn create(
+        parent: &Path,
+        memory_bytes: u64,
+        tasks_max: u32,
+        is_interactive: bool,
+    ) -> io::Result<Self> {
         let cgroup = Self(parent.join(format!("part-{}", std::process::id())));
         if cgroup.0.exists() {
             fs::remove_dir(&cgroup.0)?;
         }
         fs::create_dir(&cgroup.0)?;
         fs::write(cgroup.0.join("memory.max"), memory_bytes.to_string())?;
-        fs::write(cgroup.0.join("memory.oom.group"), "1")?;
+        let kills_all = if is_interactive { "0" } else { "1" };
+        fs::write(cgroup.0.join("memory.oom.group"), kills_all)?;
         fs::write(cgroup.0.join("pids.max"), tasks_max.to_string())?;
         let swap_limit = cgroup.0.join("memory.swap.max");
         if swap_limit.exists() {
@@ -83,13 +91,16 @@ impl Cgroup {
         self.0.join("cgroup.procs")
     }
 
-    /// Returns whether the part was killed at its own limit, rather than because the machine ran
-    /// out of memory.
-    pub(super) fn has_run_out_of_memory(&self) -> io::Result<bool> {
+    /// Returns how many processes were killed at the part's own limit, rather than because the
+    /// machine ran out of memory.
+    pub(super) fn oom_kills(&self) -> io::Result<u64> {
         let events = fs::read_to_string(self.0.join("memory.events"))?;
-        Ok(["oom ", "oom_kill "]
-            .iter()
-            .all(|label| processes::field(&events, label) > Some(0)))
+        let count = |label| processes::field(&events, label).unwrap_or(0);
+        Ok(if count("oom ") > 0 {
+            count("oom_kill ")
+        } else {
+            0
+        })
     }
 }
 

@@ -68,7 +68,7 @@ pub(super) fn lower_priority(launch: &Launch) -> io::Result<()> {
     if launch.is_foreign {
         drop(sys::schedule_when_idle());
     }
-    let niceness = if launch.connectivity.idle_timeout_ms.is_some() {
+    let niceness = if launch.connectivity.is_interactive() {
         INTERACTIVE_NICENESS
     } else {
         BATCH_NICENESS

@@ -72,6 +72,28 @@ impl Mapped {
     }
 }
 
+/// Returns the largest of the `processes` without which the rest fits into `limit_bytes`, or `None`
+/// if there are no such. The process `spared` is never among them.
+pub(super) fn victims(
+    mut processes: Vec<(i32, Mapped)>,
+    spared: Option<i32>,
+    file_bytes: u64,
+    limit_bytes: u64,
+) -> Option<Vec<i32>> {
+    let mut rest = Mapped::sum(processes.iter().map(|(_, mapped)| *mapped));
+    processes.retain(|(pid, _)| Some(*pid) != spared);
+    processes.sort_by_key(|(_, mapped)| mapped.total_bytes(0));
+
+    let mut victims = Vec::new();
+    while rest.total_bytes(file_bytes) > limit_bytes {
+        let (pid, mapped) = processes.pop()?;
+        rest.anonymous_bytes -= mapped.anonymous_bytes;
+        rest.shared_bytes -= mapped.shared_bytes;
+        victims.push(pid);
+    }
+    Some(victims)
+}
+
 /// The memfds of a part. A job could hide one in a socket or in a mapping, so the helper has a
 /// descriptor for each.
 #[derive(Default)]

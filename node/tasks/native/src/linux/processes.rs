@@ -58,6 +58,16 @@ impl Process {
         })
     }
 
+    /// Counts its threads that use a core, or wait for one or for the disk.
+    pub(super) fn busy_threads(&self) -> u32 {
+        let is_busy = |stat: &String| {
+            let fields = stat.rsplit_once(") ");
+            fields.is_some_and(|(_, fields)| fields.starts_with(['R', 'D']))
+        };
+        let stats = thread_dirs(self.pid).filter_map(|thread| read(thread.join("stat")));
+        stats.filter(is_busy).count() as u32
+    }
+
     /// Returns the path of one of its entries in `/proc`. Those of a main thread that has exited
     /// are empty.
     pub(super) fn entry(&self, name: &str) -> PathBuf {

@@ -112,9 +112,12 @@ impl Init {
         };
         let cgroup = match (&launch.cgroup, launch.limits.memory_bytes) {
             // The margin lets the supervisor see a fork bomb, and name it.
-            (Some(parent), Some(memory_bytes)) => {
-                Some(Cgroup::create(parent, memory_bytes, 2 * tasks_max(launch))?)
-            }
+            (Some(parent), Some(memory_bytes)) => Some(Cgroup::create(
+                parent,
+                memory_bytes,
+                2 * tasks_max(launch),
+                launch.connectivity.is_interactive(),
+            )?),
             _ => None,
         };
         let filter = filter(launch).map_err(explain)?;
@@ -308,10 +311,8 @@ impl Init {
         }
     }
 
-    pub(super) fn has_run_out_of_memory(&self) -> io::Result<bool> {
-        self.cgroup
-            .as_ref()
-            .map_or(Ok(false), Cgroup::has_run_out_of_memory)
+    pub(super) fn oom_kills(&self) -> io::Result<u64> {
+        self.cgroup.as_ref().map_or(Ok(0), Cgroup::oom_kills)
     }
 
     /// Kills init and all other processes of the sandbox.

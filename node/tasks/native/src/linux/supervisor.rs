@@ -11,23 +11,23 @@ use mesh30k_types::failure::Failure;
 use mesh30k_types::output::Exit;
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use rustix::io::retry_on_intr;
-use rustix::process::{Pid, Signal, getpid};
+use rustix::process::{Pid, Signal, getpid, kill_process};
 use rustix::time::ClockId;
 
 use super::caches::CacheUsage;
 use super::channel::Channel;
-use super::checkpoint::{Checkpointer, RunTime, SAVE_WAIT};
+use super::checkpoint::{Checkpointer, SAVE_WAIT};
 use super::disk::{self, Level, Ranking, Usage, Walk};
 use super::hold::{self, Hold, Step};
 use super::idle::{Alarm, IdleTimer};
 use super::init::{Report, Totals};
 use super::log::Log;
-use super::memory::{Mapped, Unnamed};
+use super::memory::{self, Mapped, Unnamed};
 use super::processes::{self, Process, Worker};
 use super::spawn::{self, Init, Program};
 use super::workspace::{DiskMeter, Workspace};
 use super::{changes, cpu, sys};
-use crate::protocol::{self, CHECKPOINT_GRACE, Launch, ProcessTree, Reply, RunUsage, STOP_GRACE};
+use crate::protocol::{self, Launch, ProcessTree, Reply, RunUsage, STOP_GRACE};
 
 const TICK: Duration = Duration::from_millis(50);
 /// The processes that a program leaves behind get this long to finish.
@@ -121,7 +121,7 @@ pub(super) fn supervise(
     let exit = match launch.limits.memory_bytes {
         // The kernel kills init just after the job, so init may or may not have reported the
         // program's end.
-        Some(limit_bytes) if supervisor.init.has_run_out_of_memory()? => supervisor
+        Some(limit_bytes) if supervisor.has_run_out_of_memory(&watched)? => supervisor
             .state
             .phase
             .cause()
@@ -231,6 +231,8 @@ struct State {
     /// The run time at the last report of the usage.
     reported: Duration,
     excess_samples: u32,
+    /// The processes of an interactive job that the kernel has killed, and that its user knows of.
+    oom_kills: u64,
     /// By how much RSS exceeded PSS when we last measured both.
     double_counted_bytes: u64,
     log_bytes: u64,
@@ -244,7 +246,7 @@ struct State {
     incomplete_walks: u32,
     /// For how many ticks this has been the largest part. `None` while the disk has room.
     shortage_ticks: Option<u32>,
-    /// Set if the program got SIGTERM between two saves of its checkpoint.
+    /// Set if the program got SIGTERM after its checkpoint path was observed.
     clean_stop: Option<CleanStop>,
     checkpoint_pace: Pace,
     process_pace: Pace,
@@ -453,63 +455,66 @@ impl Supervisor<'_> {
     /// Takes a checkpoint that is due, or lets a stop proceed between two saves. Returns whether
     /// the job was paused.
     fn advance_checkpoint(&mut self) -> io::Result<bool> {
-        let time = self.run_time();
         let init = self.init.pid;
         let state = &mut self.state;
+        let now = state.active;
         if let Some(stop) = &mut state.clean_stop {
             processes::terminate_orphans(init, &mut stop.workers);
         }
-        let is_working =
-            !state.is_suspended && matches!(state.phase, Phase::Running | Phase::AwaitingSave(_));
-        let Some(checkpointer) = self.checkpointer.as_mut().filter(|_| is_working) else {
+        let stop = match &state.phase {
+            _ if state.is_suspended => return Ok(false),
+            Phase::Running => None,
+            Phase::AwaitingSave(grace) => Some(grace.clone()),
+            _ => return Ok(false),
+        };
+        let Some(checkpointer) = &mut self.checkpointer else {
             return Ok(false);
         };
-        let observe = || checkpointer.observe(init, time);
-        let is_quiescent = state.checkpoint_pace.run_with_factor(
-            time.active,
-            CHECKPOINT_PAUSE_FACTOR,
-            SLOW_PAUSE_MAX,
-            observe,
-        ) == Some(true);
 
-        let is_wanted = matches!(state.phase, Phase::AwaitingSave(_)) || checkpointer.is_due(time);
-        let is_paused = is_quiescent && is_wanted && checkpointer.pause(init, time);
-        // A stop takes a snapshot too, because the program's last save may fail.
+        let observe = || checkpointer.observe(init, now);
+        let mut save = state
+            .checkpoint_pace
+            .run_with_factor(now, CHECKPOINT_PAUSE_FACTOR, SLOW_PAUSE_MAX, observe)
+            .flatten()
+            .filter(|_| stop.is_some() || checkpointer.is_due(now));
+        let is_overdue = stop.as_ref().is_some_and(|grace| now >= grace.ends_at);
+        let mut is_paused =
+            is_overdue || (save.is_some() && (stop.is_some() || checkpointer.has_new_save()));
         if is_paused {
+            save = checkpointer.pause(init, now);
+        }
+        let may_stop = is_overdue || save.is_some();
+        let ends_at = now + checkpointer.grace();
+
+        // A stop takes a snapshot too, because the program's last save may fail.
+        if let Some(save) = save {
             self.store_logs()?;
             if let Some(checkpointer) = &mut self.checkpointer {
-                checkpointer.take(init, self.logs, time);
+                is_paused = checkpointer.take(init, save, is_paused, self.logs, now);
             }
         }
-        let state = &mut self.state;
-        let ends_at = time.active + CHECKPOINT_GRACE;
-        match state.phase.clone() {
-            Phase::AwaitingSave(grace) if is_paused => {
-                state.clean_stop = Some(CleanStop {
-                    workers: processes::terminate_except_workers(init),
-                    exit: None,
-                });
-                state.phase = Phase::Warned(Grace { ends_at, ..grace });
-            }
-            Phase::AwaitingSave(grace) if time.active >= grace.ends_at => {
-                state.phase = Phase::Warning(Grace { ends_at, ..grace });
-            }
-            _ if is_paused => _ = processes::signal_all(init, Signal::CONT),
-            _ => {}
+
+        if let Some(grace) = stop.filter(|_| may_stop) {
+            self.state.clean_stop = Some(CleanStop {
+                workers: processes::terminate_except_workers(init),
+                exit: None,
+            });
+            self.state.phase = Phase::Warned(Grace { ends_at, ..grace });
+        } else if is_paused {
+            processes::signal_all(init, Signal::CONT);
         }
         self.send_snapshot_news()?;
         Ok(is_paused)
     }
 
     fn take_last_checkpoint(&mut self) -> io::Result<()> {
-        let time = self.run_time();
         let obeyed = self
             .state
             .clean_stop
             .as_ref()
             .and_then(|stop| stop.exit.as_ref());
         if let Some(checkpointer) = &mut self.checkpointer {
-            checkpointer.finish(obeyed, self.logs, time);
+            checkpointer.finish(obeyed, self.logs, self.state.active);
         }
         self.send_snapshot_news()
     }
@@ -517,13 +522,6 @@ impl Supervisor<'_> {
     fn send_snapshot_news(&mut self) -> io::Result<()> {
         let news = self.checkpointer.as_mut().and_then(Checkpointer::take_news);
         news.map_or(Ok(()), |news| self.channel.send(&Reply::Snapshots(news)))
-    }
-
-    fn run_time(&self) -> RunTime {
-        RunTime {
-            active: self.state.active,
-            starved: self.starved(),
-        }
     }
 
     /// Kills the processes that have outlived the program for too long. Their files may be
@@ -725,7 +723,17 @@ impl Supervisor<'_> {
         if self.exceeds_output(self.state.files) {
             return Ok(Some(Exit::OutputLimit));
         }
-        let exit = self.measure_memory(&processes);
+        let mut exit = self.measure_memory(&processes);
+        if self.launch.connectivity.is_interactive() {
+            let killed_by_kernel = self.new_oom_kills()?;
+            let victims = exit.as_ref().and_then(|_| self.kill_largest(&processes));
+            if victims.is_some() {
+                exit = None;
+            }
+            if victims > Some(0) || killed_by_kernel > 0 {
+                self.report_killed_process()?;
+            }
+        }
         self.report_usage()?;
         Ok(exit)
     }
@@ -873,6 +881,60 @@ impl Supervisor<'_> {
         } else {
             Ok(())
         }
+    }
+
+    /// Returns whether the kernel has ended the job at the limit of its cgroup.
+    fn has_run_out_of_memory(&self, watched: &Result<Exit, Failure>) -> io::Result<bool> {
+        // An interactive job may have survived that, and ended for another reason.
+        let is_killed = watched
+            .as_ref()
+            .ok()
+            .is_none_or(|exit| exit.code() == Exit::Signal(libc::SIGKILL as u8).code());
+        let may_be_cause = is_killed || !self.launch.connectivity.is_interactive();
+        Ok(may_be_cause && self.init.oom_kills()? > 0)
+    }
+
+    fn new_oom_kills(&mut self) -> io::Result<u64> {
+        let total = self.init.oom_kills()?;
+        Ok(total.saturating_sub(std::mem::replace(&mut self.state.oom_kills, total)))
+    }
+
+    /// Kills the largest processes, such as a notebook's kernel. Returns their number, or `None` if
+    /// that cannot bring the job below its memory limit.
+    fn kill_largest(&mut self, processes: &[Process]) -> Option<usize> {
+        // Init's oldest child is the program, with which the job would end.
+        let program = processes::children(self.init.pid.as_raw_pid())
+            .first()
+            .copied();
+        let sizes = processes.iter().map(|process| {
+            (
+                process.pid,
+                Mapped::proportional(std::slice::from_ref(process)),
+            )
+        });
+        let victims = memory::victims(
+            sizes.collect(),
+            program,
+            self.state.memory_file_bytes,
+            self.launch.limits.memory_bytes.unwrap_or(u64::MAX),
+        )?;
+
+        for pid in victims.iter().copied().filter_map(Pid::from_raw) {
+            // It may have ended by itself.
+            _ = kill_process(pid, Signal::KILL);
+        }
+        self.state.excess_samples = 0;
+        Some(victims.len())
+    }
+
+    fn report_killed_process(&mut self) -> io::Result<()> {
+        let limit_mib = self.launch.limits.memory_bytes.unwrap_or_default() >> 20;
+        let [_, stderr] = &mut *self.logs;
+        let message = format!(
+            "mesh30k: killed the largest process, because the job exceeded its memory limit of \
+             {limit_mib} MiB; --memory sets that limit\n"
+        );
+        stderr.append(message.as_bytes())
     }
 
     fn measure_memory(&mut self, processes: &[Process]) -> Option<Exit> {

@@ -42,6 +42,35 @@ async fn every_kind_of_memory_counts() {
     }
 }
 
+#[tokio::test]
+async fn interactive_job_loses_only_the_processes_that_exceed_its_memory() {
+    let host = Host::new(Confinement::Bubblewrap, None);
+    let greedy = "perl -e 'vec($x, 40 << 20, 8) = 1; sleep 30'";
+    let over_limit = Exit::OutOfMemory {
+        limit_bytes: MEMORY_BYTES,
+    };
+    let cases = [
+        (
+            format!("sleep 30 & {greedy} || {greedy} || kill $!"),
+            Exit::Code(0),
+        ),
+        (format!("exec {greedy}"), over_limit.clone()),
+        (
+            "head -c 40M /dev/zero >/dev/shm/x; sleep 30".to_owned(),
+            over_limit,
+        ),
+    ];
+    for (script, exit) in cases {
+        let mut run = host.shell(&script);
+        run.grant.memory_bytes = MEMORY_BYTES;
+        run.job.connectivity.idle_timeout_ms = Some(3_600_000);
+        let outcome = host.run(run).await;
+        assert_eq!(outcome.index.exit, exit, "{script}: {outcome:?}");
+        let is_explained = outcome.stderr.contains("memory limit of 32 MiB");
+        assert!(is_explained || exit != Exit::Code(0), "{outcome:?}");
+    }
+}
+
 test_as_each_user!(closed_memfds_do_not_count);
 async fn closed_memfds_do_not_count(user: Option<u32>) {
     let script = "import os, time\n\

@@ -1,10 +1,11 @@
-//! Copies what a paused job has changed into the staging directory.
+//! Copies what a job has changed into the staging directory.
 
 use std::collections::BTreeMap;
 use std::fs::{self, File, Metadata};
 use std::io::{self, Read as _, Seek as _};
 use std::os::unix::fs::MetadataExt as _;
 use std::path::Path;
+use std::time::Duration;
 
 use mesh30k_files::confined::ConfinedDir;
 use mesh30k_types::blob::{TREE_BYTES_MAX, new_parents};
@@ -13,20 +14,31 @@ use mesh30k_types::checkpoint::{
 };
 use mesh30k_types::output::Omission;
 use rustix::process::{Pid, Signal};
+use rustix::time::ClockId;
 
 use super::observe::{self, nanoseconds};
 use super::quiescence::Stamp;
 use crate::linux::changes::{Change, Search};
 use crate::linux::log::Log;
 use crate::linux::workspace::Workspace;
-use crate::linux::{disk, processes};
-use crate::protocol::Launch;
+use crate::linux::{disk, processes, sys};
+use crate::protocol::{CheckpointPlan, Launch};
 use crate::snapshot::{Snapshot, SnapshotEntry, copy_path};
 
 /// A job can continue itself with a timer, so it is stopped again after this many bytes.
 const CHUNK_BYTES: u64 = 64 << 20;
 /// What a tree stores for an entry besides its path, at most.
 const ENTRY_BYTES: usize = 64;
+/// The file system's clock is coarse, so a file that is younger can change and keep its stamp.
+const RACY_AGE: Duration = Duration::from_millis(15);
+
+/// A job whose processes are alive.
+#[derive(Clone, Copy)]
+pub(super) struct LiveJob {
+    pub(super) init: Pid,
+    /// From this time on the monotonic clock, the copy keeps the job stopped.
+    pub(super) pause_at: Duration,
+}
 
 /// Takes the snapshots of one run.
 pub(super) struct Copier<'a> {
@@ -36,6 +48,10 @@ pub(super) struct Copier<'a> {
     /// The copies of the last snapshot that the next one can use.
     copies: BTreeMap<Stamp, u64>,
     next_copy: u64,
+    /// The entries of the last snapshot without its streams, if they are known.
+    files: Option<BTreeMap<String, (SnapshotEntry, Option<i64>)>>,
+    /// A warning about a file that a snapshot lacks.
+    pub(super) omission: Option<String>,
 }
 
 /// A snapshot in progress.
@@ -48,51 +64,58 @@ struct Draft {
 }
 
 impl<'a> Copier<'a> {
-    pub(super) const fn new(
+    pub(super) fn new(
         launch: &'a Launch,
         workspace: &'a Workspace,
-        staging: &'a Path,
+        plan: &'a CheckpointPlan,
     ) -> Self {
         Self {
             launch,
             workspace,
-            staging,
+            staging: &plan.staging,
             copies: BTreeMap::new(),
             next_copy: 0,
+            files: plan.resume.is_none().then(BTreeMap::new),
+            omission: None,
         }
     }
 
-    /// Returns a snapshot, unless `is_intact` rejects it afterwards. `init` is `None` once the
-    /// job's processes have died.
+    /// Returns a snapshot, or `None` if the last one has the same files. It is discarded if `check`
+    /// fails afterwards.
     pub(super) fn take(
         &mut self,
-        init: Option<Pid>,
+        job: Option<LiveJob>,
         logs: &[Log; 2],
-        is_intact: impl FnOnce() -> io::Result<bool>,
+        check: impl FnOnce() -> io::Result<()>,
     ) -> io::Result<Option<Snapshot>> {
         let first_copy = self.next_copy;
-        match self
-            .draft(init, logs)
-            .and_then(|draft| Ok(is_intact()?.then_some(draft)))
-        {
-            Ok(Some(draft)) => {
-                self.copies = draft.copies;
-                Ok(Some(draft.snapshot))
+        let taken = self.draft(job).and_then(|mut draft| {
+            let files = Some(draft.snapshot.entries.clone());
+            if files == self.files {
+                return Ok(None);
             }
-            rejected => {
-                for copy in first_copy..self.next_copy {
-                    fs::remove_file(copy_path(self.staging, copy))?;
-                }
-                rejected.map(|_| None)
+            self.add_streams(&mut draft, logs)?;
+            check()?;
+            self.files = files;
+            self.copies = draft.copies;
+            Ok(Some(draft.snapshot))
+        });
+        if taken.is_err() {
+            for copy in first_copy..self.next_copy {
+                fs::remove_file(copy_path(self.staging, copy))?;
             }
         }
+        taken
     }
 
-    fn draft(&mut self, init: Option<Pid>, logs: &[Log; 2]) -> io::Result<Draft> {
+    fn draft(&mut self, job: Option<LiveJob>) -> io::Result<Draft> {
         let workspace = self.workspace;
         let work = workspace.open()?;
-        let writers = init
-            .map(|init| observe::writers(init, &workspace.seen_as))
+        let is_interactive = self.launch.connectivity.is_interactive();
+        let settled = sys::time(ClockId::Realtime).saturating_sub(RACY_AGE);
+        let settled_ns = settled.as_nanos().cast_signed();
+        let writers = job
+            .map(|job| observe::writers(job.init, &workspace.seen_as))
             .unwrap_or_default();
         let mut draft = Draft::default();
         let search = Search::of_running(workspace, self.launch.outputs, "".as_ref());
@@ -113,17 +136,18 @@ impl<'a> Copier<'a> {
                 Change::File(file) => {
                     let metadata = file.metadata()?;
                     draft.count_content(metadata.len(), self.launch)?;
-                    let copy = self.copy(&file, &metadata, init)?;
+                    let stamp = Stamp::from(&metadata);
+                    let copy = self.copy(&file, &metadata, job)?;
                     // A write through a mapping need not change the stamp, so an open file is
                     // copied again each time.
-                    if writers.contains_key(path) {
+                    if writers.contains_key(path) || Stamp::from(&file.metadata()?) != stamp {
                         draft.insert(
                             format!("{OPEN_PREFIX}{path}"),
                             SnapshotEntry::Directory,
                             None,
                         )?;
-                    } else {
-                        draft.copies.insert(Stamp::from(&metadata), copy);
+                    } else if i128::from(stamp.changed_ns) < settled_ns {
+                        draft.copies.insert(stamp, copy);
                     }
                     let is_executable = metadata.mode() & libc::S_IXUSR != 0;
                     (
@@ -139,6 +163,12 @@ impl<'a> Copier<'a> {
                     None,
                 ),
                 Change::EmptyDirectory => (SnapshotEntry::Directory, None),
+                // One such name must not cost a person all other files.
+                Change::Omitted(omission @ Omission::InvalidName) if is_interactive => {
+                    self.omission =
+                        Some(format!("a checkpoint lacks {path}, which was {omission}"));
+                    return Ok(());
+                }
                 Change::Omitted(omission @ Omission::InvalidName) => {
                     return Err(io::Error::other(format!("{path} was {omission}")));
                 }
@@ -147,6 +177,10 @@ impl<'a> Copier<'a> {
             draft.insert_parents(&work, path)?;
             draft.insert(format!("{FILES_PREFIX}{path}"), entry, modified_ns)
         })?;
+        Ok(draft)
+    }
+
+    fn add_streams(&mut self, draft: &mut Draft, logs: &[Log; 2]) -> io::Result<()> {
         for (name, log) in STREAMS.into_iter().zip(logs) {
             let (copy, mut file) = self.create(log.bytes)?;
             log.copy_to(&mut file)?;
@@ -159,20 +193,24 @@ impl<'a> Copier<'a> {
                 None,
             )?;
         }
-        let seen_as = workspace.seen_as.to_string_lossy().into_owned();
-        draft.insert(WORK_DIR_LINK.to_owned(), SnapshotEntry::Link(seen_as), None)?;
-        Ok(draft)
+        let seen_as = self.workspace.seen_as.to_string_lossy().into_owned();
+        draft.insert(WORK_DIR_LINK.to_owned(), SnapshotEntry::Link(seen_as), None)
     }
 
-    fn copy(&mut self, mut file: &File, metadata: &Metadata, init: Option<Pid>) -> io::Result<u64> {
+    fn copy(
+        &mut self,
+        mut file: &File,
+        metadata: &Metadata,
+        job: Option<LiveJob>,
+    ) -> io::Result<u64> {
         if let Some(copy) = self.copies.get(&Stamp::from(metadata)) {
             return Ok(*copy);
         }
         let (copy, mut target) = self.create(metadata.len())?;
         file.rewind()?;
         for offset in (0..metadata.len()).step_by(CHUNK_BYTES as usize) {
-            if let Some(init) = init {
-                processes::signal_all(init, Signal::STOP);
+            if let Some(job) = job.filter(|job| sys::time(ClockId::Monotonic) >= job.pause_at) {
+                processes::signal_all(job.init, Signal::STOP);
             }
             io::copy(
                 &mut file.take(CHUNK_BYTES.min(metadata.len() - offset)),

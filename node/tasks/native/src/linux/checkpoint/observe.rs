@@ -5,11 +5,13 @@ use std::fs::{self, Metadata};
 use std::io;
 use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
+use std::time::Duration;
 
 use mesh30k_files::confined::{ConfinedDir, ConfinedError, Entry};
 use rustix::process::Pid;
 
-use super::quiescence::{Stamp, Writer};
+use super::quiescence::{Load, Stamp, Writer};
+use crate::linux::processes::Process;
 use crate::linux::{bubblewrap, processes};
 
 /// Maximum size of the names in a checkpoint path. The helper keeps a few copies of them.
@@ -113,6 +115,17 @@ pub(super) fn writers(init: Pid, work: &Path) -> BTreeMap<String, Writer> {
         }
     }
     writers
+}
+
+/// Returns what the processes below `init` ask of the machine.
+pub(super) fn load(init: Pid) -> Load {
+    let reaped_us = Process::read(init.as_raw_pid()).map_or(0, |init| init.waited_cpu_us);
+    let processes = processes::list(init);
+    let living_us: u64 = processes.iter().map(|process| process.cpu_us).sum();
+    Load {
+        cpu: Duration::from_micros(reaped_us + living_us),
+        busy_threads: processes.iter().map(Process::busy_threads).sum(),
+    }
 }
 
 fn writer(fdinfo: &Path) -> Option<Writer> {

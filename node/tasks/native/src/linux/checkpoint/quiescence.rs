@@ -1,10 +1,9 @@
-//! Quiescence detection: decides when a program is between two saves, so that a copy of its files
-//! is not torn.
+//! Quiescence detection: guesses when a program that declares nothing is between two saves.
 //!
 //! A save may consist of several files, so it is not enough that none is open for writing. Each
 //! file and directory must also have been unchanged for half of the pause before its last change,
 //! or for [`QUIET_MAX`]. This assumes that a program computes for longer between two saves than
-//! between two files of one save.
+//! between two files of one save. Time in which it waits for a core or for the disk does not count.
 //!
 //! Logs often lie beside the saves, and are never closed. They are ignored if they are open for
 //! appending, or have been open for [`ALWAYS_OPEN`] without growing much.
@@ -13,6 +12,12 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 const QUIET_MAX: Duration = Duration::from_secs(10);
+/// Exceeds the error of the CPU times in `/proc`, which could be all the progress of a starved job.
+const STARVED_QUIET_MIN: Duration = Duration::from_millis(50);
+/// A job is starved if it progresses this many times more slowly than the time.
+const STARVED_SLOWDOWN: u32 = 10;
+/// Two observations say little about a longer time between them.
+const STEP_MAX: Duration = Duration::from_secs(1);
 pub(super) const ALWAYS_OPEN: Duration = Duration::from_secs(60);
 /// A file that grows by this much within [`ALWAYS_OPEN`] is a large save, and not a log.
 const LOG_GROWTH_BYTES_MAX: u64 = 8 << 20;
@@ -39,11 +44,23 @@ pub(super) struct Observation {
     pub(super) writers: BTreeMap<String, Writer>,
 }
 
+/// What a job asks of its machine at one moment.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct Load {
+    /// The CPU time so far.
+    pub(super) cpu: Duration,
+    pub(super) busy_threads: u32,
+}
+
 #[derive(Debug, Default)]
 pub(super) struct Quiescence {
     latest: Observation,
     observed_at: Duration,
-    /// A clock that stands still while a save has a file open.
+    load: Load,
+    is_starved: bool,
+    /// A clock that runs while the job computes or sleeps.
+    progress: Duration,
+    /// The same, but it stands still while a save has a file open.
     idle: Duration,
     changes: BTreeMap<String, LastChange>,
     /// The files that are open for overwriting.
@@ -65,7 +82,7 @@ struct LastChange {
 struct OpenFile {
     inode: u64,
     initial_bytes: u64,
-    /// On the clock of [`Quiescence::observe`] that omits starvation.
+    /// On the clock [`Quiescence::progress`].
     since: Duration,
     is_log: bool,
 }
@@ -82,14 +99,13 @@ impl Quiescence {
         &self.latest
     }
 
-    /// Takes an observation. The job has run for `now`, of which it has waited for a core for
-    /// `starved`.
-    pub(super) fn observe(&mut self, seen: Observation, now: Duration, starved: Duration) {
+    /// Takes an observation. The job has run for `now`.
+    pub(super) fn observe(&mut self, seen: Observation, now: Duration, load: Load) {
         let previous = self.idle;
-        if self.open_file().is_none() {
-            self.idle += now.saturating_sub(self.observed_at);
+        if now > self.observed_at {
+            self.advance_clocks(now, load);
         }
-        self.track_open_files(&seen, now.saturating_sub(starved));
+        self.track_open_files(&seen);
         self.changes
             .retain(|path, _| seen.stamps.contains_key(path));
         for (path, stamp) in &seen.stamps {
@@ -105,16 +121,38 @@ impl Quiescence {
             }
         }
         self.latest = seen;
+    }
+
+    fn advance_clocks(&mut self, now: Duration, load: Load) {
+        let elapsed = now.saturating_sub(self.observed_at).min(STEP_MAX);
+        let busy_threads = load.busy_threads.max(self.load.busy_threads);
+        let cpu = load.cpu.saturating_sub(self.load.cpu);
+        let step = match cpu.checked_div(busy_threads) {
+            Some(cpu_per_thread) => cpu_per_thread.min(elapsed),
+            None => elapsed,
+        };
+
+        self.progress += step;
+        if self.open_file().is_none() {
+            self.idle += step;
+        }
+        self.is_starved = step * STARVED_SLOWDOWN < elapsed;
         self.observed_at = now;
+        self.load = load;
     }
 
     /// Returns whether the program was between two saves at the last observation.
     pub(super) fn is_quiescent(&self) -> bool {
+        let quiet_min = if self.is_starved {
+            STARVED_QUIET_MIN
+        } else {
+            Duration::ZERO
+        };
         self.open_file().is_none()
             && self
                 .changes
                 .values()
-                .all(|change| self.idle >= change.at + change.quiet)
+                .all(|change| self.idle >= change.at + change.quiet.max(quiet_min))
     }
 
     /// Returns a file that is open for overwriting, and is not a log.
@@ -151,7 +189,8 @@ impl Quiescence {
         }
     }
 
-    fn track_open_files(&mut self, seen: &Observation, now: Duration) {
+    fn track_open_files(&mut self, seen: &Observation) {
+        let now = self.progress;
         let mut earlier = std::mem::take(&mut self.open);
         for (path, _) in seen
             .writers
@@ -196,6 +235,7 @@ mod tests {
         files: Observation,
         quiescence: Quiescence,
         ticks: u32,
+        load: Load,
     }
 
     impl Program {
@@ -216,7 +256,7 @@ mod tests {
                     self.files.stamps.get_mut(path).unwrap().bytes += bytes;
                 }
                 self.quiescence
-                    .observe(self.files.clone(), TICK * self.ticks, Duration::ZERO);
+                    .observe(self.files.clone(), TICK * self.ticks, self.load);
                 was_quiescent |= self.quiescence.is_quiescent();
             }
             was_quiescent
@@ -258,6 +298,22 @@ mod tests {
                     assert_eq!(torn, [false; 3], "{compute} {write}");
                 }
             }
+        }
+    }
+
+    #[test]
+    fn time_without_a_core_is_not_quiet() {
+        for compute in [1, 10, 100, 3_000] {
+            let mut program = Program::default();
+            for _ in 0..3 {
+                program.run(compute, 0);
+                program.save("model", 0);
+                program.load.busy_threads = 1;
+                assert!(!program.run(10_000, 0), "{compute}");
+                program.save("adam", 0);
+                program.load.busy_threads = 0;
+            }
+            assert!(program.run(300, 0), "{compute}");
         }
     }
 
