@@ -5,6 +5,7 @@
 )]
 
 mod image;
+mod packages;
 
 use std::collections::BTreeMap;
 use std::ffi::OsString;
@@ -465,6 +466,9 @@ impl Runner {
             if has_image {
                 Box::pin(image::select(prefix, &gpus, &mut launch)).await?;
             } else {
+                if launch.connectivity.is_interactive() && launch.connectivity.ranks.is_none() {
+                    packages::allow_additions(&prefix, &mut launch);
+                }
                 activate(&prefix, &machine.search_path, &mut launch);
                 launch.access.readable.push(HostPath(prefix));
             }
@@ -472,7 +476,7 @@ impl Runner {
         launch.access.devices = host_paths(gpus.devices().cloned())?;
         launch.stdin = (run.job.stdin.size > 0).then_some(HostPath(run.stdin));
         launch.output = HostPath(run.output);
-        launch.is_foreign = run.is_foreign && launch.connectivity.idle_timeout_ms.is_none();
+        launch.is_foreign = run.is_foreign && !launch.connectivity.is_interactive();
         launch.limits = Limits {
             cpus: Some(run.grant.cpus),
             memory_bytes: Some(run.grant.memory_bytes),
