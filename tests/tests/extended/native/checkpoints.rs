@@ -7,6 +7,7 @@ use mesh30k_tests::member::Member;
 use mesh30k_tests::native::{exits, joined, ok, read, start, started, write};
 use mesh30k_tests::wait::{OUTCOME_TIMEOUT, wait_until};
 use rustix::process::Signal;
+use rustix::thread::{CpuSet, sched_getcpu, sched_setaffinity};
 
 /// Each run saves its number in another way. The fourth one then begins a save that it never
 /// finishes.
@@ -149,6 +150,82 @@ fn failed_save_after_sigterm_does_not_replace_the_good_one() {
     );
 }
 
+/// Saves two files in one of several ways. A second run prints what it finds.
+const SAVER: &str = r#"
+cat ckpt/a ckpt/b 2>/dev/null && exit
+in_place() { mkdir -p ckpt; echo $1 >ckpt/a; echo $1 >ckpt/b; }
+one_by_one() { mkdir -p ckpt; for name in a b; do echo $1 >new; mv new ckpt/$name; done; }
+renamed() { mkdir new; echo $1 >new/a; echo $1 >new/b; rm -rf ckpt; mv new ckpt; }
+marked() { rm -f ckpt/COMPLETE; in_place $1; touch ckpt/COMPLETE; }
+eval "$1"
+echo ready >&2
+sleep 1000 & wait"#;
+
+#[test]
+fn only_exact_rules_confirm_a_checkpoint() {
+    let ana = started("ana", "init", "lab");
+    write(&ana, "job.sh", SAVER);
+    let cases = [
+        ("renamed 1", true),
+        ("marked 1", true),
+        (r#"trap "in_place 1; exit 0" TERM"#, true),
+        (r#"trap "in_place 1; exit 3" TERM"#, false),
+        (r#"in_place 1; trap "exit 0" TERM"#, false),
+        ("one_by_one 1", false),
+    ];
+    for (script, is_confirmed) in cases {
+        let submit = format!("mesh30k run --checkpoint ckpt --detach -- sh job.sh '{script}'");
+        let id = ok(&ana, &submit);
+        wait_for(&ana, &format!("task logs {id} 2>&1"), "ready");
+        ok(&ana, &format!("mesh30k task cancel {id}"));
+        wait_for(&ana, &format!("task show {id}"), "cancelled");
+
+        let end = exits(&ana, 0, &format!("mesh30k task retry {id}"), &[]);
+        assert_eq!(end.stdout, "1\n1\n", "{script}");
+        let is_warned = end.stderr.contains("unconfirmed");
+        assert_eq!(is_warned, !is_confirmed, "{script}: {end:?}");
+    }
+}
+
+#[test]
+fn long_pause_within_a_save_is_harmless_with_a_marker_and_reported_without() {
+    let signals = tempfile::tempdir().unwrap();
+    let dir = signals.path().display();
+    let ana = started("ana", "init", &format!("lab --set native.paths={dir}"));
+    write(&ana, "job.sh", SAVER);
+
+    for save in ["marked", "in_place"] {
+        let gate = |name: &str| format!("until [ -e {dir}/{save}-{name} ]; do sleep 0.1; done");
+        let open = |name: &str| ok(&ana, &format!("touch {dir}/{save}-{name}"));
+        let script = format!(
+            "{save} 1; {}; rm -f ckpt/COMPLETE; echo 2 >ckpt/a; {}; sleep 3; exit 1",
+            gate("tear"),
+            gate("end")
+        );
+        let options = "--checkpoint ckpt --checkpoint-interval 1s --detach";
+        let id = ok(
+            &ana,
+            &format!("mesh30k run {options} -- sh job.sh '{script}'"),
+        );
+        let copy = format!("task files {id} --from-checkpoint");
+        wait_for(&ana, &format!("{copy} ckpt/b"), "1");
+        open("tear");
+        if save == "in_place" {
+            wait_for(&ana, &format!("{copy} ckpt/a"), "2");
+        }
+        open("end");
+        exits(&ana, 1, &format!("mesh30k task wait {id}"), &[]);
+
+        let retry = format!("mesh30k task retry --failed {id}");
+        if save == "marked" {
+            assert_eq!(ok(&ana, &retry), "1 1");
+        } else {
+            exits(&ana, 0, &retry, &["unconfirmed", "=previous"]);
+            assert_eq!(ok(&ana, &format!("mesh30k {copy}=previous ckpt/a")), "1");
+        }
+    }
+}
+
 #[test]
 #[ignore = "needs root, installs PyTorch, and takes minutes: make soak"]
 fn training_survives_ten_drains_and_ten_kills() {
@@ -158,32 +235,8 @@ fn training_survives_ten_drains_and_ten_kills() {
     let mut ana = started("ana", "init", "lab");
     let mut hosts = ["ben", "cleo", "dev"]
         .map(|name| joined(&ana, name, "--native-jobs all --set native.network=true"));
-    let installed = start(
-        &ana,
-        "lab",
-        concat!(env!("CARGO_MANIFEST_DIR"), "/../.tools/lab.sh"),
-    )
-    .ended_within(LONG);
-    let python = format!("{}/bin/python", installed.stdout.trim());
-    write(&ana, "train.py", include_str!("train.py"));
-    let expected = start(&ana, "local", &format!("{python} train.py 0"))
-        .ended_within(LONG)
-        .stdout;
-    assert_eq!(expected.trim().len(), 64);
-
-    let mut witness = Witness {
-        socket: UdpSocket::bind("127.0.0.1:0").unwrap(),
-        run: String::new(),
-        step: 0,
-    };
-    witness.socket.set_read_timeout(Some(LONG)).unwrap();
-    let port = witness.socket.local_addr().unwrap().port();
-    let options =
-        "--project --remote --allow-network --checkpoint ckpt --checkpoint-interval 3s --detach";
-    let id = ok(
-        &ana,
-        &format!("mesh30k run {options} -- {python} train.py {port}"),
-    );
+    let mut training = Training::start(&ana, 1_500, "3s");
+    let witness = &mut training.witness;
     witness.next_run();
     let mut drained: Option<usize> = None;
     for round in 0..20 {
@@ -228,16 +281,85 @@ fn training_survives_ten_drains_and_ten_kills() {
         );
         assert!(lost <= if is_drain { 1 } else { KILL_LOSS_MAX });
     }
-    let result = start(&ana, "wait", &format!("mesh30k task wait {id}")).ended_within(LONG);
-    assert_eq!(
-        (result.code, &result.stdout),
-        (Some(0), &expected),
-        "{}",
-        result.stderr
-    );
+    training.check_weights(&ana);
+}
+
+/// The training declares nothing, and the owner's program takes the job's only core for three
+/// quarters of the time. It spares the seconds in which PyTorch starts.
+#[test]
+#[ignore = "needs root, installs PyTorch, and takes minutes: make soak"]
+fn training_survives_twenty_kills_on_a_busy_host() {
+    const OWNER: &str = "while :; do timeout 0.9 sh -c 'while :; do :; done'; sleep 0.3; done";
+    let ana = started("ana", "init", "lab");
+    // Whatever this thread starts from now on inherits the core.
+    let mut core = CpuSet::new();
+    core.set(sched_getcpu());
+    sched_setaffinity(None, &core).unwrap();
+    let mut ben = joined(&ana, "ben", "--native-jobs all --set native.network=true");
+
+    let mut training = Training::start(&ana, 450, "1s");
+    let witness = &mut training.witness;
+    witness.next_run();
+    for round in 0..20 {
+        let owner = start(&ben, "owner", OWNER);
+        witness.skip_steps(14 + round % 5);
+        stop(&mut ben, Signal::KILL);
+        drop(owner);
+        restart(&mut ben);
+        let lost = witness.next_run();
+        println!("round {round}: lost {lost} steps, now at {}", witness.step);
+    }
+    assert!(witness.step > 20, "the checkpoints have saved no work");
+    training.check_weights(&ana);
 }
 
 const LONG: Duration = Duration::from_secs(600);
+
+/// A run of `train.py` on another member.
+struct Training {
+    id: String,
+    witness: Witness,
+    /// What an uninterrupted run prints.
+    expected: String,
+}
+
+impl Training {
+    fn start(user: &Member, steps: u32, interval: &str) -> Self {
+        let install = concat!(env!("CARGO_MANIFEST_DIR"), "/../.tools/lab.sh");
+        let installed = start(user, "lab", install).ended_within(LONG);
+        let train = format!("{}/bin/python train.py {steps}", installed.stdout.trim());
+        write(user, "train.py", include_str!("train.py"));
+        let local = start(user, "local", &format!("{train} 0")).ended_within(LONG);
+        assert_eq!(local.stdout.trim().len(), 64);
+
+        let socket = UdpSocket::bind("127.0.0.1:0").unwrap();
+        socket.set_read_timeout(Some(LONG)).unwrap();
+        let port = socket.local_addr().unwrap().port();
+        let options = "--project --remote --allow-network --detach --checkpoint ckpt";
+        let submit =
+            format!("mesh30k run {options} --checkpoint-interval {interval} -- {train} {port}");
+        Self {
+            id: ok(user, &submit),
+            witness: Witness {
+                socket,
+                run: String::new(),
+                step: 0,
+            },
+            expected: local.stdout,
+        }
+    }
+
+    fn check_weights(&self, user: &Member) {
+        let wait = format!("mesh30k task wait {}", self.id);
+        let result = start(user, "wait", &wait).ended_within(LONG);
+        assert_eq!(
+            (result.code, &result.stdout),
+            (Some(0), &self.expected),
+            "{}",
+            result.stderr
+        );
+    }
+}
 
 /// Receives the steps of a training directly from its program.
 struct Witness {
@@ -289,13 +411,13 @@ pub(super) fn wait_for(user: &Member, command: &str, words: &str) {
     });
 }
 
-fn stop(member: &mut Member, signal: Signal) {
+pub(super) fn stop(member: &mut Member, signal: Signal) {
     let node = member.node.take().unwrap();
     node.signal(signal);
     node.ended();
 }
 
-fn restart(member: &mut Member) {
+pub(super) fn restart(member: &mut Member) {
     member.resume();
     member.wait_ready();
 }

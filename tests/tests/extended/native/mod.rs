@@ -9,6 +9,7 @@ mod host_data;
 mod images;
 mod inputs;
 pub(crate) mod lan;
+mod notebooks;
 mod placement;
 mod ranks;
 mod real_programs;

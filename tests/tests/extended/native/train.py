@@ -1,4 +1,4 @@
-"""Trains a small network, and prints a hash of its weights. Reports each step to the UDP port in its argument.
+"""Trains a small network, and prints a hash of its weights. The arguments are the number of steps, and a UDP port to report each to.
 
 Like most training scripts, it saves several files in place, every few steps and on SIGTERM.
 """
@@ -12,9 +12,8 @@ import time
 
 import torch
 
-STEPS = 1_500
 SAVE_EVERY = 5
-port = int(sys.argv[1])
+steps, port = map(int, sys.argv[1:])
 witness = socket.socket(socket.AF_INET, socket.SOCK_DGRAM)
 stop_requests = []
 signal.signal(signal.SIGTERM, lambda number, _: stop_requests.append(number))
@@ -33,7 +32,7 @@ if os.path.exists("ckpt/model.pt"):
     step = state["step"]
 run = os.urandom(4).hex()
 
-while step < STEPS:
+while step < steps:
     inputs = torch.randn(16, 64)
     loss = (model(inputs) - inputs.sin().sum(1, keepdim=True)).square().mean()
     optimiser.zero_grad()
