@@ -297,9 +297,11 @@ fn training_survives_twenty_kills_on_a_busy_host() {
     sched_setaffinity(None, &core).unwrap();
     let mut ben = joined(&ana, "ben", "--native-jobs all --set native.network=true");
 
-    let mut training = Training::start(&ana, 450, "1s");
+    let mut training = Training::start(&ana, 500, "1s");
     let witness = &mut training.witness;
     witness.next_run();
+    let copied = format!("task files {} --from-checkpoint", training.id);
+    wait_for(&ana, &copied, "state.pt");
     for round in 0..20 {
         let owner = start(&ben, "owner", OWNER);
         witness.skip_steps(14 + round % 5);
@@ -309,7 +311,7 @@ fn training_survives_twenty_kills_on_a_busy_host() {
         let lost = witness.next_run();
         println!("round {round}: lost {lost} steps, now at {}", witness.step);
     }
-    assert!(witness.step > 20, "the checkpoints have saved no work");
+    assert!(witness.step > 100, "the checkpoints have saved little work");
     training.check_weights(&ana);
 }
 

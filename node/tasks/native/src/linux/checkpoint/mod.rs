@@ -107,6 +107,7 @@ impl<'a> Checkpointer<'a> {
             let work = workspace.open()?;
             declarations.update(&work, path);
             stamps = observe::stamps(&work, path)?;
+            // A restored marker shows that the program uses that rule.
             declarations.covers(path, &stamps);
         }
         let interval = Duration::from_millis(plan.policy.interval_ms);
