@@ -226,6 +226,7 @@ pub struct ContextListRequest;
 
 /// The program that an offer is for.
 #[derive(Clone, Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize)]
+#[expect(clippy::large_enum_variant, reason = "a request has only one")]
 pub enum OfferFor {
     /// A WASI module.
     Wasm(BlobRef),

@@ -36,6 +36,10 @@ pub const IN_PROGRESS_MAX: usize = 224;
 
 /// What a host is asked to do.
 #[derive(Clone, Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize)]
+#[expect(
+    clippy::large_enum_variant,
+    reason = "native jobs are the ones that come in bulk"
+)]
 pub enum Work {
     /// Run a job in the sandbox.
     Job(Job),

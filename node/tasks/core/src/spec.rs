@@ -55,6 +55,7 @@ pub struct TaskSpec {
 /// What a task runs.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
+#[expect(clippy::large_enum_variant, reason = "a task has only one")]
 pub enum Program {
     /// A WASI preview 1 command in the sandbox.
     Wasm(WasmProgram),

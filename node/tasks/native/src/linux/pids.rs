@@ -69,7 +69,7 @@ pub(super) fn position(launch: &Launch) -> Option<u32> {
         "mesh30k process ids v1",
         &[
             launch.task?.as_bytes(),
-            resumed.unwrap_or(Hash::ZERO).as_bytes(),
+            resumed.map_or(Hash::ZERO, |it| it.tree.hash).as_bytes(),
         ],
     );
     Some(spread(u32::from_le_bytes([a, b, c, d]), launch.part))
