@@ -53,6 +53,8 @@ pub(super) struct Package {
     /// The name of its `.dist-info` directory, without that suffix.
     pub(super) stem: String,
     pub(super) origin: Origin,
+    /// The oldest patch release of the environment's Python that it accepts.
+    pub(super) python_patch_min: u8,
     /// The tags of the wheel from which it was installed, such as `py3-none-any`.
     pub(super) tags: BTreeSet<String>,
     /// Its files, each with the hash from `RECORD`, which may be empty.
@@ -188,6 +190,23 @@ pub(super) fn python_version(interpreter: &Path) -> Option<PythonVersion> {
     name.strip_prefix("python")?.parse().ok()
 }
 
+/// Returns the oldest patch release of `python` from which on a package's `Requires-Python` has no
+/// objection.
+fn patch_min(metadata: &str, python: PythonVersion) -> u8 {
+    let mut headers = metadata.lines().take_while(|line| !line.is_empty());
+    let specifiers = headers.find_map(|line| line.strip_prefix("Requires-Python:"));
+    let bounds = specifiers.unwrap_or_default().split(',').filter_map(|it| {
+        let (operator, patch) = it.split_once(&format!("{python}."))?;
+        let patch: u8 = patch.trim().parse().ok()?;
+        match operator.trim() {
+            ">=" | "~=" | "==" => Some(patch),
+            ">" | "!=" => patch.checked_add(1),
+            _ => None,
+        }
+    });
+    bounds.max().unwrap_or(0)
+}
+
 /// Returns a hash in the form that `RECORD` uses.
 pub(super) fn record_hash(content: &[u8]) -> String {
     format!("sha256={}", URL_SAFE_NO_PAD.encode(Sha256::digest(content)))
@@ -251,6 +270,9 @@ impl Site<'_> {
             .flat_map(|tag| expand_tags(tag.trim()))
             .collect();
 
+        let metadata = read_if_present(&info.join("METADATA"))?.unwrap_or_default();
+        let python_patch_min = patch_min(&String::from_utf8_lossy(&metadata), self.python);
+
         let words: Vec<_> = name
             .split(['-', '_', '.'])
             .filter(|it| !it.is_empty())
@@ -260,6 +282,7 @@ impl Site<'_> {
             version: version.to_owned(),
             stem: stem.to_owned(),
             origin,
+            python_patch_min,
             tags,
             files,
         })
@@ -345,4 +368,22 @@ pub(super) fn expand_tags(compressed: &str) -> Vec<String> {
         }
     }
     tags
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_bounds_within_the_minor_version_ask_for_a_patch_release() {
+        for (specifiers, expected) in [
+            (">=3.11.5", 5),
+            ("!=3.11.0, != 3.11.1,>=3.9.7", 2),
+            (">=3.11,<3.11.9", 0),
+            (">=3.10.4", 0),
+        ] {
+            let metadata = format!("Name: a\nRequires-Python: {specifiers}\n\ntext");
+            assert_eq!(patch_min(&metadata, PythonVersion { minor: 11 }), expected);
+        }
+    }
 }

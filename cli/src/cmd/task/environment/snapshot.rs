@@ -165,8 +165,10 @@ pub(super) fn take(
             summary(packer.outer_links.iter(), SHOWN_MAX)
         ));
     }
+    let patches = packages.iter().map(|package| package.python_patch_min);
     snapshot.lock.pip = Some(PipLock {
         python: site.python,
+        python_patch_min: patches.max().unwrap_or(0),
         wheels,
     });
     Ok(snapshot)
@@ -202,6 +204,7 @@ impl Packer<'_> {
             version: "0".to_owned(),
             stem: format!("{}-0", LOOSE_FILES.replace('-', "_")),
             origin: Origin::Direct,
+            python_patch_min: 0,
             tags: BTreeSet::new(),
             files,
         };

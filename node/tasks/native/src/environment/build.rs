@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use mesh30k_types::failure::Failure;
+use mesh30k_types::output::Exit;
 
 use super::cache::{self, PREFIX};
 use super::lock::{Lock, PipLock};
@@ -73,9 +74,7 @@ pub(super) async fn install(session: &Session, lock: &Lock) -> Result<(), Failur
 /// Creates a virtual environment. uv runs its interpreter, so that cannot be the one from a peer's
 /// conda packages.
 async fn install_wheels(session: &Session, pip: &PipLock, prefix: &str) -> Result<(), Failure> {
-    let python = session
-        .trusted_python(&pip.python.to_string(), &format!("{prefix}/{BASE_PYTHON}"))
-        .await?;
+    let python = base_python(session, pip, prefix).await?;
     session
         .download(
             Manager::Uv,
@@ -107,6 +106,29 @@ async fn install_wheels(session: &Session, pip: &PipLock, prefix: &str) -> Resul
         "--no-compile-bytecode",
     ]);
     session.download(Manager::Uv, &args).await
+}
+
+/// Returns the path of a Python that is recent enough for the wheels.
+async fn base_python(session: &Session, pip: &PipLock, prefix: &str) -> Result<String, Failure> {
+    let PipLock {
+        python: version,
+        python_patch_min: patch,
+        ..
+    } = pip;
+    let place = format!("{prefix}/{BASE_PYTHON}");
+    let python = session.trusted_python(&version.to_string(), &place).await?;
+    // One from conda-forge is the latest.
+    if *patch == 0 || python.starts_with(&place) {
+        return Ok(python);
+    }
+
+    let check = format!("import sys; sys.exit(sys.version_info.micro < {patch})");
+    let checked = session.offline((&python).into(), &["-c", &check]).await?;
+    if checked.exit == Exit::Code(0) {
+        return Ok(python);
+    }
+    let range = format!(">={version}.{patch},<{version}.999");
+    session.trusted_python(&range, &place).await
 }
 
 async fn install_conda(session: &Session, lock: &Lock, prefix: &str) -> Result<(), Failure> {

@@ -29,6 +29,9 @@ pub struct CondaPackage {
 #[serde(deny_unknown_fields)]
 pub struct PipLock {
     pub python: PythonVersion,
+    /// The oldest patch release of that Python which all wheels accept.
+    #[serde(default)]
+    pub python_patch_min: u8,
     pub wheels: Vec<Wheel>,
 }
 
@@ -164,6 +167,7 @@ impl PipLock {
         });
         Ok(Self {
             python,
+            python_patch_min: 0,
             wheels: wheels.collect::<Result<_, LockError>>()?,
         })
     }
@@ -282,7 +286,7 @@ mod tests {
     proptest! {
         #[test]
         fn accepted_wheel_is_one_pinned_requirement(name in "[a-f./ \n@$#-]{0,4}", version in "[0-9. ;\n*/]{0,4}") {
-            let pip = PipLock { python: PYTHON, wheels: vec![Wheel { name, version, sha256: vec!["a".repeat(64)], is_sent: false }] };
+            let pip = PipLock { python: PYTHON, python_patch_min: 0, wheels: vec![Wheel { name, version, sha256: vec!["a".repeat(64)], is_sent: false }] };
             if is_accepted(&Lock { conda: Vec::new(), pip: Some(pip.clone()) }) {
                 let file = pip.requirements_file();
                 prop_assert!(!file.contains(['/', '@', '$', '*', ';', '#']));
