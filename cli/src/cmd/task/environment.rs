@@ -153,11 +153,6 @@ fn as_uv_run(args: &mut Vec<String>) -> Result<Option<String>> {
     Ok(Some(source.to_owned()))
 }
 
-/// Returns whether `path` is in the `bin` of a virtual or conda environment.
-pub(super) fn has_program(path: &Path) -> bool {
-    Prefix::of_program(path).is_some()
-}
-
 /// Gives `program` the environment that the user has chosen, or else the project's. Adds the files
 /// that it needs to `mounts`.
 pub(super) fn apply(

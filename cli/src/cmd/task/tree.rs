@@ -20,6 +20,7 @@ use mesh30k_types::blob::{TimedEntry, Tree, check_path};
 use mesh30k_types::job::{MOUNTS_MAX, Mount};
 use mesh30k_types::native::check_working_dir;
 
+pub(super) use self::omissions::is_environment;
 use self::omissions::{Omissions, Reason};
 pub(super) use self::part_files::{PartFiles, Search};
 pub(super) use self::project::{project_files, repository_top};
@@ -437,7 +438,10 @@ fn reference(
             inner.is_empty() || inner == TMP || SYSTEM_DIRS.iter().any(|dir| is_below(inner, dir));
         return (!is_system).then_some(Reference::Unsent);
     };
-    if is_project && super::environment::has_program(&current.join(&name)) {
+    // The job has stand-ins for the programs of the project's environment.
+    let bin = Path::new(&name).parent().filter(|dir| dir.ends_with("bin"));
+    let prefix = bin.and_then(Path::parent);
+    if is_project && prefix.is_some_and(|dir| is_environment(&current.join(dir))) {
         return None;
     }
     // Nothing can be mounted below a link, so a path that leads through one stands for its target.

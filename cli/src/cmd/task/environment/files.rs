@@ -102,6 +102,14 @@ fn pyproject(dir: &Path) -> Result<Table> {
         .with_context(|| format!("cannot read {}", path.display()))
 }
 
+/// Returns the `requires-python` of the project in `dir`, without spaces.
+fn required_python(dir: &Path) -> Result<Option<String>> {
+    let pyproject = pyproject(dir)?;
+    let project = pyproject.get("project");
+    let range = project.and_then(|project| project.get("requires-python")?.as_str());
+    Ok(range.map(|range| range.replace(' ', "")))
+}
+
 impl EnvironmentFile {
     /// Parses the value of `--environment`.
     pub(super) fn named(argument: &str) -> Result<Self> {
@@ -497,13 +505,10 @@ impl Build<'_> {
             Ok(path) => path,
             Err(failure) => {
                 // uv would download it from GitHub. We take it from where the hosts do.
-                let wanted = failure
-                    .detail
-                    .split_once("No interpreter found for Python ");
-                let Some((wanted, _)) = wanted.and_then(|(_, rest)| rest.split_once(" in ")) else {
+                let Some(wanted) = version.or(required_python(dir)?) else {
                     return Err(failure.into());
                 };
-                self.install_python(&wanted.replace(' ', ""))?
+                self.install_python(&wanted)?
             }
         };
         Ok(format!("--python={}", path.trim()))

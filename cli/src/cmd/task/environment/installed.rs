@@ -17,6 +17,7 @@ use sha2::{Digest as _, Sha256};
 use url::Url;
 
 use super::conda::CONDA_META;
+use crate::cmd::task::tree::is_environment;
 use crate::files::read_if_present;
 
 const PYVENV: &str = "pyvenv.cfg";
@@ -73,7 +74,7 @@ pub(super) enum Origin {
 impl Prefix {
     pub(super) fn at(dir: &Path) -> Option<Self> {
         let dir = dir.canonicalize().ok()?;
-        (dir.join(PYVENV).is_file() || dir.join(CONDA_META).is_dir()).then_some(Self { dir })
+        is_environment(&dir).then_some(Self { dir })
     }
 
     /// Returns the environment that the shell has activated. A virtual one may be on top of conda's.

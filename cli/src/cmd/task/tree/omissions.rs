@@ -49,14 +49,18 @@ pub(super) type Omissions = BTreeMap<PathBuf, Reason>;
 /// Returns why an entry stays at home, whatever git says about it.
 pub(super) fn reason(entry: &Candidate<'_>) -> Option<Reason> {
     let is_among = |names: &str| names.split(' ').any(|name| entry.location.ends_with(name));
-    let has = |name: &str| entry.is_dir && entry.location.join(name).exists();
     if is_among(CACHES) {
         Some(Reason::Cache)
-    } else if is_among(TOOL_DIRS) || has("pyvenv.cfg") || has("conda-meta") {
+    } else if is_among(TOOL_DIRS) || entry.is_dir && is_environment(entry.location) {
         Some(Reason::Tool)
     } else {
         is_secret(entry.location, entry.root).then_some(Reason::Secret)
     }
+}
+
+/// Returns whether `dir` is a virtual or conda environment.
+pub(in crate::cmd::task) fn is_environment(dir: &Path) -> bool {
+    dir.join("pyvenv.cfg").is_file() || dir.join("conda-meta").is_dir()
 }
 
 /// Returns whether the absolute `path` looks like a secret, or lies in one. The user has chosen
