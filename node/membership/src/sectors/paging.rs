@@ -49,7 +49,10 @@ mod tests {
     /// hosts.
     fn news_after(from: FencingToken) -> SectorDelta {
         let committed = |nth: u64| {
-            let reports = (0..600).map(AgentId).map(AgentReport::unmeasured).collect();
+            let reports = (0..1_000)
+                .map(AgentId)
+                .map(AgentReport::unmeasured)
+                .collect();
             let batch = HostBatch {
                 host: NodeId(nth),
                 sequence: 1,
