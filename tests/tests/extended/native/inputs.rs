@@ -164,7 +164,8 @@ fn project_is_what_git_would_add(user: &Member) {
         "cd project; chmod +x look.sh; mkdir -p results/plots; ln -s out/table link; touch -d @7 \
          out/table",
     );
-    let run = "cd project; mesh30k run --remote --project";
+    // The `venv` is only a marker, and has no Python.
+    let run = "cd project; mesh30k run --remote --project --environment none";
     let warning = r#"not sent: "samples" (ignored by git); ".env" (may be secret); if"#;
     exits(
         user,
