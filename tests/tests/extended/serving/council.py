@@ -136,9 +136,10 @@ def failures_are_reported_as_they_are():
 
 def one_budget_covers_all_calls():
     follow(Script("Paris", 0.3), Script("Paris", 0.3), "Paris")
-    # The refusal names what one call reserves.
-    needed = float(re.search(r"may cost ([\d.]+)", refusal(CAPITAL, MODELS[0], max_cost_uftns=1).message)[1])
-    error = refusal(CAPITAL, max_cost_uftns=int(1.5e6 * needed))
+    # A refusal names what one call reserves. The voters' prices differ while one's recent load still counts.
+    refusals = [refusal(CAPITAL, model, max_cost_uftns=1).message for model in MODELS[:2]]
+    needed = max(float(re.search(r"may cost ([\d.]+)", message)[1]) for message in refusals)
+    error = refusal(CAPITAL, max_cost_uftns=int(1.25e6 * needed))
     same((error.code, sum(request_counts())), ("insufficient_quota", 1))
 
 
