@@ -136,9 +136,8 @@ def failures_are_reported_as_they_are():
 
 def one_budget_covers_all_calls():
     follow(Script("Paris", 0.3), Script("Paris", 0.3), "Paris")
-    # A refusal names what one call reserves. The voters' prices differ while one's recent load still counts.
-    refusals = [refusal(CAPITAL, model, max_cost_uftns=1).message for model in MODELS[:2]]
-    needed = max(float(re.search(r"may cost ([\d.]+)", message)[1]) for message in refusals)
+    # The refusal names what the calls reserve. A vote needs more than a plain call, because its prompt is longer.
+    needed = max(map(float, re.findall(r"may cost ([\d.]+)", refusal(CAPITAL, max_cost_uftns=1).message)))
     error = refusal(CAPITAL, max_cost_uftns=int(1.25e6 * needed))
     same((error.code, sum(request_counts())), ("insufficient_quota", 1))
 
