@@ -30,6 +30,9 @@ pub(super) struct Terms {
 /// all its cores.
 pub(super) const READ_TIME: Duration = Duration::from_secs(4);
 
+/// An operator holds a request for its scores this long, unless they change.
+pub(super) const SCORES_HOLD: Duration = Duration::from_secs(50);
+
 pub(super) type Refusable<T> = Result<T, Failure>;
 
 requests! {
@@ -50,9 +53,10 @@ requests! {
         Piece { id: CallId, offset: u32, piece: Vec<u8> } -> Refusable<()>, within READ_TIME;
         /// The answer for an agent is `None` if it is gone, or if the sender may not call it.
         DescribeAgents { agents: Vec<AgentId> } -> Refusable<Vec<Option<Described>>>;
-        /// Asks for the scores that an operator shares, as JSON. The answer is `None` if that JSON
-        /// has the hash `known`.
-        GetScores { known: Hash } -> Refusable<Option<Vec<u8>>>;
+        /// Asks for the scores that an operator shares, as JSON. This is a long poll. The
+        /// answer is `None` if that JSON still has the hash `known`.
+        GetScores { known: Hash } -> Refusable<Option<Vec<u8>>>,
+            within SCORES_HOLD.saturating_add(READ_TIME);
     }
 }
 

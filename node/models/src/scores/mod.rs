@@ -20,6 +20,7 @@ pub(crate) mod tests;
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 use std::sync::Arc;
+use std::time::Duration;
 
 use mesh30k_api::models::ModelRow;
 use mesh30k_api::scores::{ReviewRequest, ScoreRequest, ScoreRow, ShareRequest};
@@ -29,6 +30,8 @@ use mesh30k_runtime::private_file;
 use mesh30k_types::agent_name::AgentName;
 use mesh30k_types::failure::Failure;
 use parking_lot::Mutex;
+use tokio::sync::watch;
+use tokio::time::timeout;
 
 use self::book::{Book, Publication, SHARED_BYTES_MAX};
 pub(crate) use self::steering::Candidate;
@@ -45,7 +48,7 @@ pub struct Scores(Arc<Shared>);
 struct Shared {
     /// Its lock makes writers take turns, while requests keep reading `view`.
     path: Mutex<PathBuf>,
-    view: Mutex<Arc<View>>,
+    view: watch::Sender<Arc<View>>,
     /// Why the last run of each repeated check has failed.
     failed_checks: Mutex<BTreeMap<AgentName, String>>,
 }
@@ -80,7 +83,7 @@ impl Scores {
         });
         Self(Arc::new(Shared {
             path: Mutex::new(path),
-            view: Mutex::new(View::of(book)),
+            view: watch::Sender::new(View::of(book)),
             failed_checks: Mutex::default(),
         }))
     }
@@ -163,10 +166,13 @@ impl Scores {
         self.view().steering.apply(servers, describe);
     }
 
-    /// Returns the scores that this node shares as JSON, unless that has the hash `known`.
-    pub(crate) fn published(&self, known: Hash) -> Option<Vec<u8>> {
-        let view = self.view();
-        (view.publication.hash != known).then(|| view.publication.json.clone())
+    /// Returns the scores that this node shares as JSON, as soon as its hash differs from `known`.
+    /// Returns `None` if that has not happened after `wait`.
+    pub(crate) async fn published(&self, known: Hash, wait: Duration) -> Option<Vec<u8>> {
+        let mut views = self.0.view.subscribe();
+        let changed = views.wait_for(|view| view.publication.hash != known);
+        let view = timeout(wait, changed).await.ok()?.ok()?;
+        Some(view.publication.json.clone())
     }
 
     /// Returns the hash of what an operator has last sent, or zero.
@@ -195,7 +201,7 @@ impl Scores {
     }
 
     fn view(&self) -> Arc<View> {
-        Arc::clone(&self.0.view.lock())
+        Arc::clone(&self.0.view.borrow())
     }
 
     /// Applies a change, which takes effect once it is on disk.
@@ -205,8 +211,7 @@ impl Scores {
         let result = change(&mut book);
         private_file::save(&path, &book).map_err(|error| Failure::internal(error.to_string()))?;
 
-        let view = View::of(book);
-        *self.0.view.lock() = view;
+        self.0.view.send_replace(View::of(book));
         Ok(result)
     }
 }

@@ -206,8 +206,8 @@ fn contradicting_sets_leave_a_model_its_servers() {
     }
 }
 
-#[test]
-fn member_acts_on_shared_sets_until_they_are_withdrawn() {
+#[tokio::test]
+async fn member_acts_on_shared_sets_until_they_are_withdrawn() {
     let dir = tempfile::tempdir().unwrap();
     let all = [
         score_on(0, "lab", 90),
@@ -216,25 +216,28 @@ fn member_acts_on_shared_sets_until_they_are_withdrawn() {
     ];
     let operator = scores_with(&dir, "operator", all);
     let sender = NodeId(7);
-    let fetch = |member: &Scores| {
-        let json = operator.published(member.received_hash(sender)).unwrap();
-        member.receive(sender, &json).unwrap();
-    };
+    let poll =
+        |member: &Scores| operator.published(member.received_hash(sender), Duration::from_secs(60));
 
     share(&operator, "lab", true);
-    fetch(&scores_with(&dir, "member", []));
+    let member = scores_with(&dir, "member", []);
+    let json = poll(&member).await.unwrap();
+    member.receive(sender, &json).unwrap();
     let restarted = scores_with(&dir, "member", []);
     assert_eq!(restarted.rows().len(), 2);
     assert_eq!(steered(&restarted, &[0, 1].map(candidate)), [0]);
-    assert_eq!(operator.published(restarted.received_hash(sender)), None);
+    let known = restarted.received_hash(sender);
+    assert_eq!(operator.published(known, Duration::ZERO).await, None);
 
     // The member's own check is newer.
     let repaired = request(score_on(1, "lab", 90));
     restarted.record(repaired, TimeMs(1)).unwrap();
     assert_eq!(steered(&restarted, &[0, 1].map(candidate)), [0, 1]);
 
-    share(&operator, "lab", false);
-    fetch(&restarted);
+    // A change ends a poll that is already open.
+    let withdraw = async { share(&operator, "lab", false) };
+    let (json, ()) = futures::join!(poll(&restarted), withdraw);
+    restarted.receive(sender, &json.unwrap()).unwrap();
     assert_eq!(restarted.rows().len(), 1);
 }
 

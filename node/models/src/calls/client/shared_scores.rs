@@ -1,12 +1,14 @@
 //! Fetches the scores that the operators of a private mesh share.
 //!
-//! Each member polls each operator. So a member that was off catches up, and no other node can send
-//! it scores.
+//! Each member keeps one long poll open to each operator. So a member that was off catches up, and
+//! no other node can send it scores.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures::future::join_all;
+use futures::StreamExt as _;
+use futures::stream::FuturesUnordered;
 use mesh30k_ledger::types::NodeId;
 use mesh30k_runtime::shared_tick;
 use mesh30k_runtime::supervise::spawn_restarted;
@@ -17,7 +19,7 @@ use super::link::Link;
 use crate::calls::wire::GetScores;
 use crate::scores::Scores;
 
-/// A shorter interval would add to the idle traffic of every member.
+/// Interval at which the operators are looked up, and a poll that has ended is started again.
 const POLL_INTERVAL: Duration = Duration::from_secs(5);
 
 struct Follower {
@@ -43,15 +45,28 @@ pub(super) fn follow(services: Arc<Services>, link: Arc<Link>, scores: Scores) {
 
 impl Follower {
     async fn run(&self) {
+        let mut ticks = shared_tick::interval(POLL_INTERVAL);
+        let mut polls = FuturesUnordered::new();
+        let mut polled = BTreeSet::new();
         loop {
-            shared_tick::sleep(POLL_INTERVAL).await;
-            if let Err(error) = self.poll().await {
-                tracing::warn!(rate_limited = true, %error, "cannot update the shared scores");
+            tokio::select! {
+                _ = ticks.tick() => {
+                    let operators = self.refresh_operators().await.inspect_err(warn);
+                    for operator in operators.unwrap_or_default() {
+                        if polled.insert(operator) {
+                            polls.push(self.poll(operator));
+                        }
+                    }
+                }
+                Some(operator) = polls.next() => {
+                    polled.remove(&operator);
+                }
             }
         }
     }
 
-    async fn poll(&self) -> Result<(), Failure> {
+    /// Returns the other operators, and forgets the scores of former ones.
+    async fn refresh_operators(&self) -> Result<Vec<NodeId>, Failure> {
         let mut operators = self.services.ledger.reader().operator_nodes()?;
         operators.retain(|operator| *operator != self.services.me());
 
@@ -62,11 +77,15 @@ impl Follower {
             }
         }
 
-        let mut fetches = Vec::new();
-        for operator in operators {
-            fetches.push(self.fetch(operator));
+        Ok(operators)
+    }
+
+    /// Returns `operator` when its poll has ended.
+    async fn poll(&self, operator: NodeId) -> NodeId {
+        if let Err(error) = self.fetch(operator).await {
+            warn(&error);
         }
-        join_all(fetches).await.into_iter().collect()
+        operator
     }
 
     /// An operator that is away keeps its last scores in effect.
@@ -90,4 +109,8 @@ impl Follower {
             }
         }
     }
+}
+
+fn warn(error: &Failure) {
+    tracing::warn!(rate_limited = true, %error, "cannot update the shared scores");
 }

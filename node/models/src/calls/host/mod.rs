@@ -15,7 +15,7 @@ use futures::FutureExt as _;
 use mesh30k_api::jobs::JobKind;
 use mesh30k_ledger::codec::encode;
 use mesh30k_ledger::features::topology::NodeRecord;
-use mesh30k_ledger::types::{AgentId, NodeId, Skill, SpanMs};
+use mesh30k_ledger::types::{AgentId, Hash, NodeId, Skill, SpanMs};
 use mesh30k_p2p::{Inbound, Inbox};
 use mesh30k_payments::UnpaidTime;
 use mesh30k_runtime::access;
@@ -41,7 +41,8 @@ use self::generation::Generation;
 pub(super) use self::generation::MEASURED_TOKENS_MIN;
 use super::wire::{
     Batch, CallId, Close, Consumption, DESCRIBED_MAX, DescribeAgents, DescribeModels, Described,
-    GetReceipt, GetScores, ModelRequest, Open, Paid, Piece, Read, Served, Start, Terms,
+    GetReceipt, GetScores, ModelRequest, Open, Paid, Piece, Read, SCORES_HOLD, Served, Start,
+    Terms,
 };
 use crate::files::Catalog;
 use crate::scores::Scores;
@@ -172,7 +173,7 @@ impl ModelHost {
                 DescribeAgents::answer(&Ok(self.describe_agents(&node()?, &agents)))
             }
             ModelRequest::GetScores { known } => {
-                GetScores::answer(&Ok(self.scores.published(known)))
+                GetScores::answer(&Ok(self.changed_scores(known).await))
             }
             ModelRequest::Start { open, read } => {
                 let is_complete = open.body.len() == open.body_bytes as usize;
@@ -205,6 +206,19 @@ impl ModelHost {
                 Paid::answer(&self.on_paid(node()?.account, terms, release).await)
             }
         })
+    }
+
+    async fn changed_scores(&self, known: Hash) -> Option<Vec<u8>> {
+        // Nobody shares scores on a public network, so a stranger cannot make this node wait.
+        if !self.services.kind().is_membership_closed() {
+            return None;
+        }
+
+        let published = self.scores.published(known, SCORES_HOLD);
+        self.services
+            .shutdown
+            .run_until_cancelled(published)
+            .await?
     }
 
     fn describe_agents(&self, caller: &NodeRecord, agents: &[AgentId]) -> Vec<Option<Described>> {
