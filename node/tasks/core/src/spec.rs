@@ -705,9 +705,9 @@ impl NativeProgram {
     }
 
     /// A person's work is not repeatable, so an interactive job always has checkpoints. Ranks
-    /// cannot continue from any.
+    /// do not continue from theirs, but their user can save the files.
     fn checkpoint_policy(&self) -> Option<CheckpointPolicy> {
-        let is_saved = self.connectivity.is_interactive() && self.connectivity.ranks.is_none();
+        let is_saved = self.connectivity.is_interactive();
         let default = is_saved.then_some(CheckpointPolicy {
             path: None,
             interval_ms: INTERACTIVE_INTERVAL_MS,

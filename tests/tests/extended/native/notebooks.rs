@@ -59,6 +59,25 @@ fn work_survives_each_orderly_stop_and_needs_no_further_run() {
 }
 
 #[test]
+fn work_of_ranks_survives_a_stop_of_their_host() {
+    let ana = started("ana", "init", "lab");
+    let mut ben = joined(&ana, "ben", "--native-jobs all");
+    let options = "--host ben --nodes 2 --share-hosts --port 0:8888 --detach";
+    let work = r#"echo work {index} >notes; echo "ready {index};"; exec sleep 1000"#;
+    let id = ok(&ana, &format!("mesh30k run {options} -- sh -c '{work}'"));
+    for rank in 0..2 {
+        wait_for(&ana, &format!("task logs {id}"), &format!("ready {rank};"));
+    }
+
+    stop(&mut ben, Signal::TERM);
+    wait_for(&ana, &format!("task show {id}"), "has only a checkpoint");
+    for rank in 0..2 {
+        let notes = format!("mesh30k task files {id} --part {rank} notes");
+        assert_eq!(ok(&ana, &notes), format!("work {rank}"));
+    }
+}
+
+#[test]
 #[ignore = "installs JupyterLab from PyPI with uv, and starts a browser: make soak"]
 fn notebook_survives_its_host_and_a_greedy_cell_and_adds_a_package() {
     const FLAGS: &str = "--native-jobs all --set native.network=true";
