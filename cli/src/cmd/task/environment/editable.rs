@@ -179,11 +179,14 @@ pub(super) fn add_sources(
     Ok(())
 }
 
+fn is_package(dir: &Path) -> bool {
+    dir.join("__init__.py").exists()
+}
+
 impl Editable {
     /// Returns what the build may have put among the sources, where git usually ignores it: shared
     /// libraries, and the modules that hold the package's version.
     fn products(&self) -> io::Result<Vec<(String, PathBuf)>> {
-        let is_package = |dir: &Path| dir.join("__init__.py").exists();
         let mut products = Vec::new();
         let mut pending = vec![(String::new(), self.built_in.clone())];
         while let Some((start, dir)) = pending.pop() {

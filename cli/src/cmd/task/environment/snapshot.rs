@@ -121,6 +121,7 @@ pub(super) fn take(
 
     let mut wheels = Vec::new();
     if packages.iter().any(|it| it.origin == Origin::Index) {
+        note("asking PyPI which of your packages the hosts can download");
         match Index::new(tools, site.python).and_then(|index| index.find_equal(site, &packages)) {
             Ok(public) => wheels = public,
             Err(failure) => {
