@@ -48,7 +48,7 @@ pub(crate) enum Network {
     Introduce(Introduce),
     /// Create the network file of a new network; add the founders afterwards with `network add`.
     #[command(
-        after_help = "Example: mesh30k network init harbour-1 --threshold 2 --set voting_ms=2d \
+        after_help = "Example: mesh30k network init harbour-1 --threshold 2 --parameter voting_ms=2d \
             --treasury-limit 20000"
     )]
     Init(Init),
@@ -110,7 +110,7 @@ pub(crate) struct Init {
     threshold: u8,
     /// Set a ledger parameter; can be repeated. For example, `faucet_amount_uftns=0` disables the
     /// faucet.
-    #[arg(long = "set", value_name = "NAME=VALUE", value_parser = parameter_values::change)]
+    #[arg(long = "parameter", value_name = "NAME=VALUE", value_parser = parameter_values::change)]
     parameters: Vec<ParameterChange>,
     /// Output file.
     #[arg(long, short, value_name = "FILE", default_value = "network.json")]

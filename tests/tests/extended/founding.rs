@@ -125,7 +125,7 @@ fn found(operators @ [ana, ben, cem]: &[Person; 3], validators: &[Person]) {
     for person in validators.iter().chain([ben, cem]) {
         person.hands(&format!("{}.json", person.name), ana);
     }
-    ana.run_ok("network init harbour-1 --set voting_ms=2d --treasury-limit 20000");
+    ana.run_ok("network init harbour-1 --parameter voting_ms=2d --treasury-limit 20000");
     ana.run_ok("network add network.json ana.json ben.json cem.json dan.json eva.json fay.json");
     ana.fails("network sign network.json", "needs 4 validators");
     ana.run_ok("network add network.json gus.json");
