@@ -3,17 +3,19 @@
 //! - This module groups the commands in `mesh30k --help` by topic.
 //! - `hint` suggests a replacement for a misplaced or mistyped name, using the tables in `names`.
 //! - `private` removes money from the help in a private mesh.
+//! - `short` reduces `-h` to one screen.
 
 mod hint;
 mod names;
 mod private;
+mod short;
 #[cfg(test)]
 mod tests;
 
 use std::ffi::OsString;
 
 use clap::error::ErrorKind;
-use clap::{Command, CommandFactory as _, FromArgMatches as _};
+use clap::{Arg, Command, CommandFactory as _, FromArgMatches as _};
 
 use crate::Cli;
 
@@ -52,21 +54,32 @@ pub(crate) fn parse(arguments: &[OsString]) -> Result<Cli, clap::Error> {
         Ok(matches) => return Cli::from_arg_matches(&matches),
         Err(error) => error,
     };
+
     let words: Vec<&str> = arguments
         .iter()
         .skip(1)
         .map_while(|word| word.to_str())
         .collect();
-    match error.kind() {
-        ErrorKind::DisplayHelp | ErrorKind::DisplayHelpOnMissingArgumentOrSubcommand
-            if private::applies(&words) =>
-        {
-            let shorter =
-                grouped(private::without_money(Cli::command())).try_get_matches_from(arguments);
-            Err(shorter.err().unwrap_or(error))
-        }
-        _ => Err(hint::added(error, &Cli::command(), &words)),
+    let is_short = match error.kind() {
+        ErrorKind::DisplayHelp => words.iter().find(|word| is_help_option(word)) == Some(&"-h"),
+        ErrorKind::DisplayHelpOnMissingArgumentOrSubcommand => true,
+        _ => return Err(hint::added(error, &Cli::command(), &words)),
+    };
+
+    // The same arguments make clap print the help of the same command, now from a reduced tree.
+    let mut root = Cli::command();
+    if private::applies(&words) {
+        root = private::without_money(root);
     }
+    if is_short {
+        root = short::shortened(root);
+    }
+    let reduced = grouped(root).try_get_matches_from(arguments);
+    Err(reduced.err().unwrap_or(error))
+}
+
+fn is_help_option(word: &str) -> bool {
+    matches!(word, "-h" | "--help")
 }
 
 /// Returns the commands below `parent` that the help shows, each with its name relative to
@@ -89,11 +102,19 @@ fn visible_commands(parent: &Command) -> Vec<(String, &Command)> {
 }
 
 /// Finds the option of `command` that a word such as `--key` or `--key=alice` names.
-fn find_option<'a>(command: &'a Command, word: &str) -> Option<&'a clap::Arg> {
+fn find_option<'a>(command: &'a Command, word: &str) -> Option<&'a Arg> {
     let long = word.strip_prefix("--")?.split('=').next()?;
     command
         .get_arguments()
         .find(|arg| arg.get_long() == Some(long))
+}
+
+/// Returns whether the command line `example` has an option of `command` for which `test` holds.
+fn uses_option(command: &Command, example: &str, test: fn(&Arg) -> bool) -> bool {
+    example
+        .split(' ')
+        .filter_map(|word| find_option(command, word))
+        .any(test)
 }
 
 /// Lists the subcommands in groups. This needs a custom template, because clap supports only one

@@ -12,6 +12,7 @@ const USAGE: &str = "mesh30k run [OPTIONS] -- <COMMAND> [ARGS]...
        mesh30k run [OPTIONS] <PROGRAM> [-- <ARGS>...]";
 
 const HELP: &str = "Examples:
+  mesh30k run --project -- python train.py
   mesh30k run --each videos/ --out small/ --cpus 4 -- ffmpeg -i {} out/{name}.mp4
   mesh30k run --environment environment.yml --array 1-500 --time 2h -- python simulate.py {index}
   mesh30k run --gpus 1 --mount data/ --detach -- python train.py
@@ -24,9 +25,9 @@ const HELP: &str = "Examples:
   mesh30k run python --mount scripts:/s --input flights.csv --split csv -- /s/delays.py > delays.txt
   mesh30k run shout --text \"hello\"
 
-With --each, --array or --split, write {{}}, {{name}} or {{index}} to pass a placeholder unchanged.
+The exit code is the program's, or 125 if the mesh or this command failed.
 
-The exit code is the program's, or 125 if the mesh or this command failed.";
+With --each, --array or --split, write {{}}, {{name}} or {{index}} to pass a placeholder unchanged.";
 
 #[derive(Args)]
 #[command(override_usage = USAGE, after_help = HELP)]

@@ -7,13 +7,13 @@
 use clap::{Arg, Command};
 use mesh30k_config::running;
 
-use super::find_option;
+use super::uses_option;
 use crate::joined::JoinedNode;
 
 /// The help heading of the options that concern money, in commands that also work without it.
 const PAYMENT: &str = "Payment";
 
-/// Returns whether the command line `words` asks for the short help, and would use a node of a
+/// Returns whether the command line `words` omits `help`, and would use a node of a
 /// private mesh.
 pub(super) fn applies(words: &[&str]) -> bool {
     let names_node = words.iter().any(|word| word.starts_with("--api"))
@@ -53,17 +53,15 @@ fn hide_payment_options(command: Command, full_help: &str) -> Command {
     if !command.get_arguments().any(is_payment) {
         return command;
     }
+
     let notes = command
         .get_after_help()
         .map(ToString::to_string)
         .unwrap_or_default();
-    let is_kept = |line: &&str| {
-        !line
-            .split(' ')
-            .filter_map(|word| find_option(&command, word))
-            .any(is_payment)
-    };
-    let kept: Vec<_> = notes.lines().filter(is_kept).collect();
+    let kept: Vec<_> = notes
+        .lines()
+        .filter(|line| !uses_option(&command, line, is_payment))
+        .collect();
     let notes = format!(
         "{}\n\n`{full_help}` also shows the options for public networks.",
         kept.join("\n")
