@@ -313,6 +313,7 @@ impl EventReport {
             ..
         } = *self;
         let succeeded = self.acted.saturating_sub(self.failed);
+
         if let Some(prepared) = self.prepared_at_cancel {
             return Err(EventFailure::TooFewReady {
                 prepared,
@@ -330,6 +331,7 @@ impl EventReport {
                 minimum,
             });
         }
+
         match self.quorum.as_str() {
             _ if minimum > 0 => Ok(()),
             "RESOLVE_CONFLICTS" => Err(EventFailure::Conflicts {

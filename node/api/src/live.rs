@@ -129,22 +129,24 @@ impl Cell {
     /// measured yet. `A` to `P` are active and `a` to `p` degraded. The letter encodes latency on a
     /// log scale: `A` is below 1 ms, `B` below 2 ms, `C` below 4 ms, and so on.
     pub fn letter(self) -> char {
-        let level = |z_us: u64| {
-            let octaves = (z_us / 1_000)
-                .checked_ilog2()
-                .map_or(0, |octave| octave.saturating_add(1));
-            u8::try_from(octaves).unwrap_or(u8::MAX).min(LEVELS - 1)
-        };
         match self {
             Self::Silent => '.',
             Self::Offline => '!',
             Self::Quarantined => '?',
             Self::Frozen => '*',
             Self::Active { z_us: 0 } => '-',
-            Self::Active { z_us } => char::from(b'A'.saturating_add(level(z_us))),
-            Self::Degraded { z_us } => char::from(b'a'.saturating_add(level(z_us))),
+            Self::Active { z_us } => char::from(b'A'.saturating_add(latency_level(z_us))),
+            Self::Degraded { z_us } => char::from(b'a'.saturating_add(latency_level(z_us))),
         }
     }
+}
+
+/// Returns 0 below 1 ms, and one more for each doubling of the latency.
+fn latency_level(z_us: u64) -> u8 {
+    let octaves = (z_us / 1_000)
+        .checked_ilog2()
+        .map_or(0, |octave| octave.saturating_add(1));
+    u8::try_from(octaves).unwrap_or(u8::MAX).min(LEVELS - 1)
 }
 
 #[cfg(test)]

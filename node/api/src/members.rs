@@ -70,6 +70,8 @@ pub fn ledger_outage(members: &[MemberRow]) -> Option<String> {
         (0, [_, _, ..]) => format!("two of {}", names.join(", ")),
         _ => names.join(" or "),
     };
+
+    // Only an operator can recover without `--force`. Prefer this machine, if it is one.
     let operators = members
         .iter()
         .filter(|member| member.is_operator && member.is_online);
@@ -78,6 +80,7 @@ pub fn ledger_outage(members: &[MemberRow]) -> Option<String> {
         Some(operator) => format!("`mesh30k node recover` on {}", operator.name),
         None => "`mesh30k node recover --force`".to_owned(),
     };
+
     Some(format!(
         "the ledger is paused until {needed} can be reached, but free tasks still run; start the \
          missing machines, or run {command} if they are permanently lost"

@@ -96,15 +96,18 @@ impl ModelListing {
             return None;
         };
         let about = record.terms.about.strip_prefix(FORMAT)?;
+
         let field = |name: &str| {
             about
                 .lines()
                 .find_map(|line| Some(line.strip_prefix(name)?.trim().to_owned()))
         };
+
         let directory_bytes = field(&format!("{DIRECTORY_FIELD}:"))
             .map(|text| text.parse::<u64>())
             .transpose()
             .ok()?;
+
         let stage = if is_candidate(&record.terms.title) {
             Stage::Candidate {
                 replaces: valid_name(&field(REPLACES_FIELD)?).ok()?,

@@ -108,6 +108,7 @@ impl SliSet {
             (true, true) => " (excluding events during failovers)",
             (true, false) => "",
         };
+
         let sum = match (counted - self.missed().count(), self.rows.len() - counted) {
             _ if counted == 0 => format!("no data yet{gap}"),
             (met, 0) => format!("{met} met{gap}"),
@@ -118,17 +119,17 @@ impl SliSet {
         } else {
             sum
         };
-        let miss = |row: &SliRow| {
-            format!(
+
+        let mut lines = vec![sum];
+        for row in self.missed() {
+            lines.push(format!(
                 "missed: {} is {}, target {}",
                 row.label,
                 row.value_text(),
                 row.target_text()
-            )
-        };
-        std::iter::once(sum)
-            .chain(self.missed().map(miss))
-            .collect()
+            ));
+        }
+        lines
     }
 }
 
@@ -145,11 +146,13 @@ impl SliRow {
             Sli::HostRecovery => "host recovery p95",
             Sli::SectorRecovery => "sector recovery p95",
         };
+
         let (unit, at_least, target) = match sli.target() {
             Target::AtLeastPpm(ppm) => (SliUnit::Ppm, true, ppm),
             Target::AtMostPpm(ppm) => (SliUnit::Ppm, false, ppm),
             Target::AtMostMs(ms) => (SliUnit::Ms, false, ms),
         };
+
         let (value, samples) = sli.read(counts).unzip();
         let met = value.map(|value| {
             if at_least {
@@ -158,6 +161,7 @@ impl SliRow {
                 value <= target
             }
         });
+
         Self {
             sli,
             label: label.to_owned(),

@@ -32,22 +32,22 @@ impl Bundles {
 
 /// Splits `items` into frames within [`ITEMS_MAX`] and [`ANSWERS_MAX`], preserving their order.
 fn frames(items: Vec<Bundled>) -> Vec<Vec<Bundled>> {
-    let answers = |item: &Bundled| match item {
-        Bundled::Answers(reply) | Bundled::DirectAnswers(reply) => reply.answers.len(),
-        Bundled::Probe { .. } | Bundled::Estimates { .. } => 0,
-    };
     let mut frames: Vec<Vec<Bundled>> = Vec::new();
     for item in items {
-        let has_room = |frame: &[Bundled]| {
-            frame.len() < ITEMS_MAX
-                && frame.iter().chain([&item]).map(answers).sum::<usize>() <= ANSWERS_MAX
-        };
         match frames.last_mut() {
-            Some(frame) if has_room(frame) => frame.push(item),
+            Some(frame) if has_room(frame, &item) => frame.push(item),
             _ => frames.push(vec![item]),
         }
     }
     frames
+}
+
+fn has_room(frame: &[Bundled], item: &Bundled) -> bool {
+    let answers = frame.iter().chain([item]).map(|item| match item {
+        Bundled::Answers(reply) | Bundled::DirectAnswers(reply) => reply.answers.len(),
+        Bundled::Probe { .. } | Bundled::Estimates { .. } => 0,
+    });
+    frame.len() < ITEMS_MAX && answers.sum::<usize>() <= ANSWERS_MAX
 }
 
 /// Splits `items` into chunks of at most `most` items, preserving their order.

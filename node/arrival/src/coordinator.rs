@@ -5,7 +5,9 @@
 
 use std::collections::BTreeMap;
 
-use mesh30k_arrival_core::event::{DownMessage, EventId, ParentAction, ParentMachine, UpMessage};
+use mesh30k_arrival_core::event::{
+    DownMessage, EventId, LeadTimeReport, ParentAction, ParentMachine, UpMessage,
+};
 use mesh30k_ledger::types::{ClusterId, NodeId, Scope, SectorId};
 use mesh30k_membership_core::lead::Tenure;
 use mesh30k_membership_core::sli::DispatchedEvent;
@@ -30,14 +32,17 @@ struct Coordinated {
     machine: ParentMachine,
     /// Maps each subscriber to the expiry time of its subscription (wall clock).
     subscribers: BTreeMap<NodeId, i64>,
-    /// Events whose summary is still pending. The state machine limits their number.
+    /// Events that have no summary yet, and so are not in the sector's SLO counters. The state
+    /// machine limits their number.
     uncounted: BTreeMap<EventId, DispatchedEvent>,
 }
 
 #[derive(Default)]
 pub(super) struct Coordinator {
     sectors: BTreeMap<SectorId, Coordinated>,
+    /// The orchestrator of each event, to which its reports return.
     origins: Origins,
+    /// The agents' answers to questions, per cluster.
     answers: AnswerStore,
 }
 
@@ -49,6 +54,7 @@ impl Coordinator {
         let me = Some(context.me);
         self.sectors
             .retain(|sector, _| view.coordinator(*sector) == me);
+
         // A coordinator is always a voter of its sector. It is therefore enough to check the
         // sectors where this node votes or hosts agents.
         for sector in topology
@@ -105,10 +111,12 @@ impl Coordinator {
                 limit: SUBSCRIBERS_MAX,
             });
         }
+
         let is_new = own
             .subscribers
             .insert(from, now.wall_us.saturating_add(WATCH_US))
             .is_none();
+
         if is_new || wants_report {
             let message = UpMessage::LeadTimes(Box::new(own.machine.lead_time_report(now.mesh)));
             context.transport.send(
@@ -138,12 +146,15 @@ impl Coordinator {
             .get_mut(&sector)
             .ok_or(Refusal::NotHere { scope })?;
         self.origins.check(context, now, from, scope, message)?;
+
         let actions = match message {
             DownMessage::Prepare(prepare) => {
                 let enrolments = context
                     .topology
                     .enrol(&prepare.event.event, Level::ClustersOf(sector));
                 let actions = own.machine.on_prepare(now.mesh, prepare, &enrolments);
+
+                // Remember the event for the SLO counters.
                 let canary = context.rules.measured_canary(sector, now.mesh);
                 // A repeated prepare message causes no second summary.
                 if !actions.is_empty()
@@ -165,6 +176,7 @@ impl Coordinator {
                 own.machine.on_cancel(*event)
             }
         };
+
         self.act(context, now, sector, actions);
         Ok(())
     }
@@ -187,6 +199,8 @@ impl Coordinator {
             scope: Scope::Cluster(cluster),
         })?;
         context.check_lead(from, cluster, tenure, now)?;
+
+        // A cluster lead may report only on its own agents.
         if let UpMessage::Aggregate(counts) | UpMessage::Progress(counts) = &mut message
             && counts.drop_foreign_outcomes(|agent| context.topology.cluster_of(agent))
         {
@@ -198,6 +212,7 @@ impl Coordinator {
         {
             context.shared.count("answers");
         }
+
         let actions = match message {
             UpMessage::LeadTimes(report) => {
                 own.machine.on_lead_times(now.mesh, *report);
@@ -213,11 +228,13 @@ impl Coordinator {
     /// Runs a sector's due timers. Returns `false` if none were due.
     pub(super) fn poll(&mut self, context: &mut Context, sector: SectorId) -> bool {
         let now = context.clock.now();
-        let due =
-            |own: &&mut Coordinated| own.machine.next_wakeup().is_some_and(|at| at <= now.mesh);
-        let Some(own) = self.sectors.get_mut(&sector).filter(due) else {
+        let Some(own) = self.sectors.get_mut(&sector) else {
             return false;
         };
+        if own.machine.next_wakeup().is_none_or(|at| at > now.mesh) {
+            return false;
+        }
+
         let actions = own.machine.poll(now.mesh);
         self.act(context, &now, sector, actions);
         true
@@ -230,6 +247,7 @@ impl Coordinator {
             .min()
     }
 
+    /// Performs the actions of a sector's state machine.
     fn act(
         &mut self,
         context: &mut Context,
@@ -247,41 +265,15 @@ impl Coordinator {
                 ParentAction::ToChild {
                     child: Scope::Cluster(cluster),
                     message,
-                } => {
-                    let message = Message::Down {
-                        child: Scope::Cluster(cluster),
-                        message,
-                    };
-                    if let Some((lead, _)) = context.view.lead(cluster, now.mesh) {
-                        context.transport.send(lead, message);
-                    } else {
-                        let _span = message.span().entered();
-                        debug!(%cluster, "event not forwarded: the cluster has no lead");
-                        context.shared.count("no_lead");
-                    }
-                }
+                } => send_to_lead(context, now, cluster, message),
                 ParentAction::ToChild { .. } => context.shared.count("no_child"),
                 // Only the orchestrator checks a minimum and contacts hosts.
                 ParentAction::BelowMinimum { .. } | ParentAction::ToHost { .. } => {}
                 ParentAction::ToParent(UpMessage::LeadTimes(report)) => {
-                    for watcher in self
-                        .sectors
-                        .get(&sector)
-                        .into_iter()
-                        .flat_map(|own| own.subscribers.keys())
-                    {
-                        let message = UpMessage::LeadTimes(report.clone());
-                        context.transport.send(
-                            *watcher,
-                            Message::Up {
-                                tenure: None,
-                                message,
-                                answers: Vec::new(),
-                            },
-                        );
-                    }
+                    self.publish_lead_times(context, sector, &report)
                 }
                 ParentAction::ToParent(UpMessage::Aggregate(aggregate)) => {
+                    // Only the first summary counts towards the SLOs.
                     let dispatched = self
                         .sectors
                         .get_mut(&sector)
@@ -291,6 +283,7 @@ impl Coordinator {
                     {
                         context.view.count_event(sector, outcome, now.mesh);
                     }
+
                     self.send_counts(
                         context,
                         sector,
@@ -305,6 +298,7 @@ impl Coordinator {
                     {
                         dispatched.on_progress(now.mesh, &progress.tally);
                     }
+
                     self.send_counts(
                         context,
                         sector,
@@ -313,6 +307,24 @@ impl Coordinator {
                     );
                 }
             }
+        }
+    }
+
+    /// Sends a sector's lead-time report to its subscribers.
+    fn publish_lead_times(&self, context: &mut Context, sector: SectorId, report: &LeadTimeReport) {
+        let Some(own) = self.sectors.get(&sector) else {
+            return;
+        };
+        for subscriber in own.subscribers.keys() {
+            let message = UpMessage::LeadTimes(Box::new(report.clone()));
+            context.transport.send(
+                *subscriber,
+                Message::Up {
+                    tenure: None,
+                    message,
+                    answers: Vec::new(),
+                },
+            );
         }
     }
 
@@ -341,5 +353,20 @@ impl Coordinator {
         self.sectors
             .values()
             .flat_map(|sector| sector.machine.counters().rows())
+    }
+}
+
+/// Forwards an event or its cancellation to the node that now holds the cluster's lease.
+fn send_to_lead(context: &mut Context, now: &Now, cluster: ClusterId, message: DownMessage) {
+    let message = Message::Down {
+        child: Scope::Cluster(cluster),
+        message,
+    };
+    if let Some((lead, _)) = context.view.lead(cluster, now.mesh) {
+        context.transport.send(lead, message);
+    } else {
+        let _span = message.span().entered();
+        debug!(%cluster, "event not forwarded: the cluster has no lead");
+        context.shared.count("no_lead");
     }
 }

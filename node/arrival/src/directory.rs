@@ -44,6 +44,7 @@ impl Directory {
         needed: Capabilities,
     ) -> Result<Vec<AgentId>, EventError> {
         check_listed(recipients.len())?;
+
         let mut by_name: BTreeMap<AgentName, Vec<&AgentRecord>> = BTreeMap::new();
         for (name, agent) in self
             .agents
@@ -52,6 +53,7 @@ impl Directory {
         {
             by_name.entry(name).or_default().push(agent);
         }
+
         let mut resolved = BTreeSet::new();
         for recipient in recipients {
             let mut found: Vec<&AgentRecord> = match recipient {
@@ -74,6 +76,7 @@ impl Directory {
             if found.is_empty() {
                 return Err(EventError::UnknownName(recipient.clone()));
             }
+
             found.retain(|agent| agent.capabilities.contains(needed));
             if found.is_empty() {
                 let is_action = needed.contains(Capabilities::ACTUATE);
@@ -83,6 +86,7 @@ impl Directory {
                     EventError::NotAttached(recipient.clone())
                 });
             }
+
             resolved.extend(found.iter().map(|agent| agent.id));
         }
         Ok(resolved.into_iter().collect())

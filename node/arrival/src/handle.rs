@@ -231,6 +231,7 @@ impl ArrivalHandle {
     /// Returns the state and metrics of this node's agents, for the heartbeat.
     pub fn reports(&self) -> Vec<AgentReport> {
         let (context, agents) = self.0.shared.measured();
+
         let report = |(agent, (impedance, drift_ppm, frozen))| {
             let state = if frozen {
                 AgentState::Frozen
@@ -248,6 +249,7 @@ impl ArrivalHandle {
                 ..AgentReport::unmeasured(agent)
             }
         };
+
         agents.into_iter().map(report).collect()
     }
 
@@ -298,6 +300,7 @@ impl ArrivalHandle {
         Ok(())
     }
 
+    /// Sends a request to the arrival thread and waits for its answer.
     async fn ask<T>(
         &self,
         input: impl FnOnce(oneshot::Sender<T>) -> Input,
@@ -336,10 +339,12 @@ pub async fn serve(
         };
         let Some(mut inbound) = inbound else { return };
         let arrived_us = wall_us();
+
         if inbound.admit(&access::EVENT.quota).is_err() {
             handle.0.shared.count("over_quota");
             continue;
         }
+
         // This version has only notices on this lane. The arrival thread drops those that it does
         // not know.
         let is_notice = inbound.reply.is_none();
@@ -352,6 +357,7 @@ pub async fn serve(
             }
         });
         let Some(frame) = frame else { continue };
+
         match roster.load().node_of(&inbound.peer) {
             Some(from) => handle.deliver(from, arrived_us, frame),
             None => handle.0.shared.count("stranger"),

@@ -89,20 +89,16 @@ impl Host {
             .roster()
             .hosted_by(context.me)
             .map(|agent| {
-                let class = agent.class;
-                let capabilities = agent.capabilities.0;
-                let cluster = agent.cluster;
-                (
-                    agent.id,
-                    HostedAgent {
-                        agent: agent.id,
-                        class,
-                        capabilities,
-                        cluster,
-                    },
-                )
+                let spec = HostedAgent {
+                    agent: agent.id,
+                    class: agent.class,
+                    capabilities: agent.capabilities.0,
+                    cluster: agent.cluster,
+                };
+                (agent.id, spec)
             });
         let wanted: BTreeMap<AgentId, HostedAgent> = hosted.collect();
+
         for gone in self
             .list
             .keys()
@@ -113,6 +109,7 @@ impl Host {
         for spec in wanted.values() {
             self.agents.add(now.wall_us, *spec);
         }
+
         self.latencies.retain(wanted.keys().copied());
         context
             .shared
@@ -124,21 +121,21 @@ impl Host {
 
     /// Pauses and resumes agents according to the active freezes and the safety policy.
     pub(super) fn apply_freezes(&mut self, context: &Context, now: &Now) {
-        let is_stopped = |a: &&HostedAgent| {
-            context
-                .freezes
-                .is_stopped(a.agent, Capabilities(a.capabilities), a.cluster, now.mesh)
-        };
+        let freezes = &context.freezes;
         self.frozen = self
             .list
             .values()
-            .filter(is_stopped)
+            .filter(|a| {
+                freezes.is_stopped(a.agent, Capabilities(a.capabilities), a.cluster, now.mesh)
+            })
             .map(|a| a.agent)
             .collect();
+
         self.stop_actions(context, now);
         let change = self
             .agents
             .set_frozen(|agent, _| self.frozen.contains(&agent));
+
         if let Some((order, _)) = context.freezes.last_command
             && (change.paused > 0 || change.resumed > 0)
         {
@@ -196,9 +193,13 @@ impl Host {
         else {
             return;
         };
+
         let length = time_between(entered_us, end_us);
         let mut due_us = due_us;
         let mut waiting = Vec::new();
+
+        // The period has two phases. Nearly all results are released in the first. The second has
+        // a different length on each node, so that the nodes of one machine do not resume at once.
         for (end_us, mut pace) in [
             (released_us, WakePolicy::Uncontended),
             (end_us, WakePolicy::Late),
@@ -207,10 +208,12 @@ impl Host {
                 let now_us = context.clock.now().wall_us;
                 waiting.extend(self.agents.poll_around_target(now_us));
                 self.poll_actions(context);
+
                 let clock_was_set_back = now_us < entered_us;
                 if now_us >= end_us || clock_was_set_back {
                     break;
                 }
+
                 pace = pace.woken(due_us, now_us);
                 let next_us = self
                     .agents
@@ -225,6 +228,7 @@ impl Host {
                 thread::sleep(time_between(context.clock.now().wall_us, due_us).min(length));
             }
         }
+
         self.act(context, waiting);
     }
 
@@ -252,6 +256,7 @@ impl Host {
                 }
             }
         }
+
         for (to, items) in bundles.take_frames() {
             context.transport.send(to, Message::Bundle { items });
         }
@@ -267,31 +272,25 @@ impl Host {
         message: &HostMessage,
     ) -> Result<(), Refusal> {
         context.check_lead(from, cluster, tenure, now)?;
-        let foreign = |named: ClusterId| {
-            if named == cluster {
-                Ok(())
-            } else {
-                Err(Refusal::NoRight {
-                    scope: Scope::Cluster(named),
-                })
-            }
-        };
+
+        // The lease covers one cluster, so the message may name only that cluster and its agents.
         match message {
             HostMessage::Stage(signed) => context.check_event(signed, now)?,
             HostMessage::Prepare(prepare) => {
-                foreign(prepare.cluster)?;
+                check_cluster(prepare.cluster, cluster)?;
                 context.check_agents(cluster, prepare.entries.iter().map(|entry| entry.agent))?;
             }
             HostMessage::Probe(probe) => {
-                foreign(probe.cluster)?;
+                check_cluster(probe.cluster, cluster)?;
                 context.check_agents(cluster, probe.agents.iter().copied())?;
             }
-            HostMessage::Cancel { cluster: named, .. } => foreign(*named)?,
+            HostMessage::Cancel { cluster: named, .. } => check_cluster(*named, cluster)?,
             HostMessage::Rights(rights) => {
-                foreign(rights.cluster)?;
+                check_cluster(rights.cluster, cluster)?;
                 context.check_agents(cluster, rights.orders.iter().map(|order| order.agent))?;
             }
         }
+
         self.claims.note(now.wall_us, cluster, from, tenure);
         self.apply(context, now, message);
         self.poll(context);
@@ -301,10 +300,12 @@ impl Host {
     /// Passes an authorised message to the agents.
     fn apply(&mut self, context: &Context, now: &Now, message: &HostMessage) {
         self.note(context, now, message);
+
         self.agents
             .set_mesh_offset_us(now.mesh.since_us(TimeUs(now.wall_us)));
         self.agents.on_message(now.wall_us, message);
         self.notify_programs(context, now, message);
+
         if let HostMessage::Stage(signed) = message
             && Question::of(&signed.event) == Some(Question::Unknown)
         {
@@ -317,6 +318,7 @@ impl Host {
         if let HostMessage::Cancel { event, .. } = message {
             context.shared.forget(*event);
         }
+
         if let HostMessage::Stage(signed) = message
             && !self.agents.is_staged(signed.event.id)
         {
@@ -328,6 +330,7 @@ impl Host {
                     .participation()
                     .on_announced(event.id, event.target, now.mesh);
             }
+
             let question = Question::of(event);
             if event.strategy == Strategy::Hold {
                 self.quiet.expect(now.wall_at(event.target));
@@ -340,6 +343,8 @@ impl Host {
             };
             self.staged.insert_first(event.id, staged);
         }
+
+        // For tests, record how far each agent's target time is from the true one.
         let harness = &context.shared.harness;
         if let HostMessage::Prepare(prepare) = message
             && harness.is_enabled()
@@ -408,6 +413,7 @@ impl Host {
                 .and_then(|event| self.staged.get(&event));
             self.latencies
                 .on_answer(answer, staged.is_some_and(|staged| staged.weightless));
+
             // A program's outcome is recorded when its action ends.
             if let AnswerBody::Released {
                 late,
@@ -419,6 +425,7 @@ impl Host {
             {
                 shared.note_outcome(answer.agent, !late);
             }
+
             if let AnswerBody::Released { event, .. } = answer.body
                 && let Some(question) = staged.and_then(|staged| staged.question)
                 && let Some(spec) = self.list.get(&answer.agent)
@@ -433,6 +440,7 @@ impl Host {
                     shared
                         .harness
                         .distort(spec.agent, Fault::WrongContext, self.context_hash);
+
                 let question = match question {
                     Question::Digest(truth) => Question::Digest(shared.harness.distort(
                         spec.agent,
@@ -441,6 +449,7 @@ impl Host {
                     )),
                     other => other,
                 };
+
                 let known = AgentFacts {
                     context,
                     class: spec.class,
@@ -456,11 +465,14 @@ impl Host {
                 }
             }
         }
-        let group = |(answer, slots)| AnswerGroup { answer, slots };
+
         said.into_iter()
             .map(|(event, groups)| EventAnswers {
                 event,
-                groups: groups.into_iter().map(group).collect(),
+                groups: groups
+                    .into_iter()
+                    .map(|(answer, slots)| AnswerGroup { answer, slots })
+                    .collect(),
             })
             .collect()
     }
@@ -487,6 +499,16 @@ impl Host {
     pub(super) fn faults(&self) -> impl Iterator<Item = (&'static str, u64)> + use<> {
         self.agents.counters().rows().into_iter()
     }
+}
+
+/// Refuses a message that names a cluster other than the `leased` one.
+fn check_cluster(named: ClusterId, leased: ClusterId) -> Result<(), Refusal> {
+    if named != leased {
+        return Err(Refusal::NoRight {
+            scope: Scope::Cluster(named),
+        });
+    }
+    Ok(())
 }
 
 /// Returns why an agent may neither act nor answer.

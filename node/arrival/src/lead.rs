@@ -48,7 +48,9 @@ pub(super) struct Lead {
     bundles: Bundles,
     /// Next time to send latency estimates to hosts (wall clock).
     next_estimates_us: i64,
+    /// The coordinator that sent each event, to which its reports return.
     origins: Origins,
+    /// The agents' answers to questions.
     answers: AnswerStore,
     digests: Digests,
 }
@@ -72,25 +74,31 @@ impl Lead {
         let mut added = false;
         let topology = &context.topology;
         let held = context.view.led_by(context.me, now.mesh);
+
+        // Park a cluster whose lease has ended, which keeps its measurements.
         for (cluster, led) in &mut self.clusters {
             if !held.contains_key(cluster) {
                 led.parked_us.get_or_insert(now.wall_us);
             }
         }
+
         for (cluster, tenure) in held {
             if topology.has_agents(cluster) {
                 added |= self.hold(context, now, cluster, tenure, moved);
             }
         }
+
         self.clusters.retain(|cluster, led| {
             let lapsed = led
                 .parked_us
                 .is_some_and(|since| now.wall_us.saturating_sub(since) > PARKED_US);
             !lapsed && topology.has_agents(*cluster)
         });
+
         added
     }
 
+    /// Starts or continues to lead a cluster. Returns `true` if it is new or was parked.
     fn hold(
         &mut self,
         context: &Context,
@@ -100,17 +108,14 @@ impl Lead {
         moved: bool,
     ) -> bool {
         let known = self.clusters.contains_key(&cluster);
-        let machine = || {
-            LeadMachine::new(
-                cluster,
-                context.rules.anchor,
-                context.rules.params_in(cluster.sector),
+        let led = self.clusters.entry(cluster).or_insert_with(|| {
+            let params = context.rules.params_in(cluster.sector);
+            LedCluster::new(
+                LeadMachine::new(cluster, context.rules.anchor, params),
+                tenure,
             )
-        };
-        let led = self
-            .clusters
-            .entry(cluster)
-            .or_insert_with(|| LedCluster::new(machine(), tenure));
+        });
+
         let returned = led.parked_us.take().is_some();
         led.tenure = tenure;
         if !known || moved {
@@ -128,13 +133,16 @@ impl Lead {
                 .set_params(context.rules.params_in(cluster.sector));
             led.machine_mut().set_anchor(context.rules.anchor);
         }
-        let report = |(cluster, led): (_, &LedCluster)| {
-            (
-                cluster,
-                Box::new(led.machine().model().lead_time_report(now.mesh)),
-            )
-        };
-        let reports: Vec<_> = self.held().map(report).collect();
+
+        let reports: Vec<_> = self
+            .held()
+            .map(|(cluster, led)| {
+                (
+                    cluster,
+                    Box::new(led.machine().model().lead_time_report(now.mesh)),
+                )
+            })
+            .collect();
         for (cluster, report) in reports {
             self.act(
                 context,
@@ -160,6 +168,7 @@ impl Lead {
                 .copied()
                 .filter(|agent| context.quarantined.contains(agent))
                 .collect();
+
             led.machine_mut().set_quarantined(quarantined);
             led.machine_mut().set_frozen(out);
         }
@@ -192,6 +201,7 @@ impl Lead {
         if led.next_wakeup().is_none_or(|at| at > now) {
             return false;
         }
+
         let actions = led.machine_mut().poll(now);
         self.act(context, cluster, actions);
         true
@@ -233,6 +243,7 @@ impl Lead {
         if now.wall_us < self.next_estimates_us {
             return;
         }
+
         let is_idle = self
             .clusters
             .values()
@@ -243,6 +254,7 @@ impl Lead {
             ESTIMATES_EVERY_US
         };
         self.next_estimates_us = now.wall_us.saturating_add(period_us);
+
         for (cluster, led) in self.clusters.iter().filter(|(_, led)| led.is_held()) {
             let cluster = *cluster;
             let tenure = led.tenure;
@@ -293,6 +305,7 @@ impl Lead {
             .ok_or(Refusal::NotHere { scope })?;
         context.check_coordinator(from, cluster.sector)?;
         self.origins.check(context, now, from, scope, message)?;
+
         let actions = match message {
             DownMessage::Prepare(prepare) => {
                 self.digests.note(&prepare.event.event);
@@ -322,6 +335,7 @@ impl Lead {
                 host: reply.host,
             });
         }
+
         let cluster = reply.cluster;
         let scope = Scope::Cluster(cluster);
         let led = self
@@ -329,6 +343,7 @@ impl Lead {
             .get_mut(&cluster)
             .filter(|led| led.is_held())
             .ok_or(Refusal::NotHere { scope })?;
+
         let mut unclaimed = releases_by_event(reply);
         for said in said {
             // Each release is used once, so repeating an event cannot multiply the work.
@@ -346,6 +361,7 @@ impl Lead {
                     released,
                 });
             }
+
             // Record the answers before passing the reply to the state machine, which may emit its
             // summary immediately.
             let is_member = |slot: AgentId| {
@@ -359,17 +375,21 @@ impl Lead {
                 context.shared.count("unknown_event");
             }
         }
+
         let actions = led.machine_mut().on_reply(arrived.mesh, reply);
         self.act(context, cluster, actions);
         Ok(())
     }
 
+    /// Performs the actions of a cluster's state machine. Probes and lead-time reports wait for a
+    /// batch. Messages of events are sent at once.
     fn act(&mut self, context: &mut Context, cluster: ClusterId, actions: Vec<LeadAction>) {
         let scope = Scope::Cluster(cluster);
         let Some(led) = self.clusters.get_mut(&cluster) else {
             return;
         };
         let tenure = led.tenure;
+
         for action in actions {
             match action {
                 LeadAction::ToHost {

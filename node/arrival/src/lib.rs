@@ -137,6 +137,7 @@ pub fn start(parts: ArrivalParts) -> Result<ArrivalHandle, ArrivalError> {
         parts.harness,
         parts.metrics,
     ));
+
     let mut counter = [0_u8; 4];
     // Without randomness the counter starts at 0. Message ids still increase with time.
     let _ = getrandom::fill(&mut counter);
@@ -146,6 +147,7 @@ pub fn start(parts: ArrivalParts) -> Result<ArrivalHandle, ArrivalError> {
         (*(parts.key)()).clone(),
         u32::from_le_bytes(counter),
     );
+
     let transport = Transport::new(parts.me, parts.link, codec, parts.key, shared.clone());
     let context = Context::new(
         parts.context,
@@ -154,6 +156,7 @@ pub fn start(parts: ArrivalParts) -> Result<ArrivalHandle, ArrivalError> {
         transport,
         shared.clone(),
     );
+
     let agents = HostedAgents::new(parts.me, parts.environment);
     let (inputs, waiting) = mailbox(INPUTS_MAX);
     critical_thread("arrival", move |running| {

@@ -122,6 +122,7 @@ impl<T> Receiver<T> {
 
 impl<T> Drop for Receiver<T> {
     fn drop(&mut self) {
+        // Drop the items outside the lock.
         let left = {
             let mut queue = self.0.queue();
             queue.is_closed = true;

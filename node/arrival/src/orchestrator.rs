@@ -1,5 +1,12 @@
 //! The orchestrator role: starts events, sends them to the sector coordinators, and aggregates the
 //! results.
+//!
+//! Any node can be an orchestrator. An event passes through it in four steps:
+//!
+//! 1. `ask` queues the request until the sectors have sent their lead-time reports.
+//! 2. `plan` chooses the agents and T. The client signs the result and submits it.
+//! 3. `start` checks the signed event, opens its report and sends it to the coordinators.
+//! 4. `on_up` passes their summaries to the [`ParentMachine`], and `publish` updates the report.
 
 mod plan;
 mod preparation;
@@ -88,9 +95,11 @@ impl Orchestrator {
         self.mesh.retain_children(
             |child| matches!(child, Scope::Sector(sector) if sectors.contains(&sector)),
         );
+
         for sector in sectors {
-            let planner = || ParentMachine::new(Scope::Global, context.rules.params_in(sector));
-            self.planners.entry(sector).or_insert_with(planner);
+            self.planners.entry(sector).or_insert_with(|| {
+                ParentMachine::new(Scope::Global, context.rules.params_in(sector))
+            });
         }
     }
 
@@ -120,6 +129,7 @@ impl Orchestrator {
         if self.waiting.is_empty() {
             return;
         }
+
         let now = context.clock.now();
         for (since_us, ask) in std::mem::take(&mut self.waiting) {
             if since_us.saturating_add(WAIT_US) <= now.wall_us {
@@ -132,6 +142,7 @@ impl Orchestrator {
                 self.waiting.push((since_us, ask));
                 continue;
             }
+
             match ask {
                 OrchestratorRequest::Plan(ask, answer) => {
                     let planned = self.plan(context, &ask);
@@ -178,6 +189,8 @@ impl Orchestrator {
     ) -> Result<EventId, EventError> {
         let now = context.clock.now();
         let id = event.event.id;
+
+        // Check the event itself.
         event.verify(&context.chain, &context.rules.operators)?;
         Question::parse(&event.event)?;
         check_times(&event, &now)?;
@@ -188,6 +201,8 @@ impl Orchestrator {
             return Err(EventError::Duplicate(id));
         }
         self.check_capacity(context, &now)?;
+
+        // Check that it selects agents that can act now, and that they can be ready by T.
         context.topology.check_named(&event.event.agents)?;
         let enrolments = context.topology.enrol(&event.event, Level::Sectors);
         let enrolled = total(&enrolments);
@@ -195,6 +210,7 @@ impl Orchestrator {
         if agents == 0 {
             return Err(EventError::EmptySet);
         }
+
         let freezes = &context.freezes;
         if context
             .topology
@@ -203,11 +219,14 @@ impl Orchestrator {
         {
             return Err(EventError::Frozen { agents });
         }
+
         check_health(context, &event, agents)?;
         if admission == Admission::InTime && needs_lead_time(&event.event) {
             self.check_lead_time(context, &event.event, &now)?;
         }
         let programs = direct_programs(context, &event.event)?;
+
+        // Nothing below fails, so a refused event leaves no report and sends no message.
         let target = event.event.target;
         let entry = ReportEntry::new(
             &event.event,
@@ -217,6 +236,7 @@ impl Orchestrator {
         debug!(agents, at = %target, lead_us = target.since_us(now.mesh), "event started");
         context.shared.open_report(id, entry, now.mesh);
         context.shared.metrics.cascades.inc();
+
         let prepare = Prepare {
             deadline: event.event.deadline,
             event,
@@ -257,6 +277,7 @@ impl Orchestrator {
             stopped = now < entry.target && (entry.cancelled || !entry.has_summary());
             entry.cancelled |= stopped;
         });
+
         if stopped {
             let _span = event.span().entered();
             debug!("event cancelled on request");
@@ -320,6 +341,7 @@ impl Orchestrator {
                 host: reply.host,
             });
         }
+
         let actions = self.mesh.on_direct_reply(now.mesh, reply);
         self.act(context, actions);
         Ok(())
@@ -334,12 +356,15 @@ impl Orchestrator {
         counts: &mut AggregatedAck,
         answers: &[AnswerCount],
     ) -> Result<(), Refusal> {
+        // Accept the coordinator that was sent the event, even if it has since lost its role.
         if self.routes.get(&(counts.event, sector)) != Some(&from) {
             context.check_coordinator(from, sector)?;
         }
+
         if counts.drop_foreign_outcomes(|agent| context.topology.cluster_of(agent)) {
             context.shared.count("foreign_agent");
         }
+
         if self.mesh.is_in_progress(counts.event)
             && !self.answers.note(Scope::Global, counts, answers)
         {
@@ -361,6 +386,8 @@ impl Orchestrator {
         self.mesh.next_wakeup()
     }
 
+    /// Performs the actions of the state machine. The root has no parent, so a message to the parent
+    /// updates the event's report.
     fn act(&mut self, context: &mut Context, actions: Vec<ParentAction>) {
         for action in actions {
             match action {
@@ -397,6 +424,7 @@ impl Orchestrator {
                     }
                 }
                 ParentAction::ToParent(UpMessage::Progress(progress)) => {
+                    // Provisional counts appear in the report only once they decide the event.
                     if is_decided(&progress.tally.trinary()) {
                         self.publish(context, *progress, true);
                     }
@@ -423,20 +451,23 @@ impl Orchestrator {
         });
     }
 
+    /// Sends an event or its cancellation to a sector's coordinator.
     fn dispatch(&mut self, context: &mut Context, sector: SectorId, message: DownMessage) {
         let event = match &message {
             DownMessage::Prepare(prepare) => prepare.event.event.id,
             DownMessage::Cancel(event) | DownMessage::BelowMinimum(event) => *event,
         };
+
         // A cancellation must go to the coordinator that received the event, even if the sector now
         // has a different one.
-        let went = self.routes.get(&(event, sector)).copied();
-        let Some(coordinator) = went.or_else(|| context.view.coordinator(sector)) else {
+        let routed_to = self.routes.get(&(event, sector)).copied();
+        let Some(coordinator) = routed_to.or_else(|| context.view.coordinator(sector)) else {
             let _span = event.span().entered();
             debug!(%sector, "event not forwarded: the sector has no coordinator");
             context.shared.count("no_coordinator");
             return;
         };
+
         self.routes.insert_first((event, sector), coordinator);
         context.transport.send(
             coordinator,
@@ -452,6 +483,7 @@ impl Orchestrator {
         let report = self.mesh.lead_time_report(now.mesh);
         let known_sectors =
             u32::try_from(context.topology.roster().sectors.len()).unwrap_or(u32::MAX);
+
         WarmUp {
             // An agent counts as live until a cluster lead reports it as down.
             mesh: self
@@ -480,6 +512,7 @@ fn direct_programs(context: &Context, event: &Event) -> Result<Vec<AgentLink>, I
     if event.orchestrator.is_none() || event.reach != Reach::Agents {
         return Ok(Vec::new());
     }
+
     let health = context.view.health();
     let selected = context.topology.selected(event);
     let routed = selected.filter(|agent| {
@@ -488,6 +521,7 @@ fn direct_programs(context: &Context, event: &Event) -> Result<Vec<AgentLink>, I
             .is_ok()
     });
     let programs: Vec<_> = routed.map(link_of).filter(AgentLink::is_attached).collect();
+
     let hosts: BTreeSet<_> = programs.iter().map(|program| program.host).collect();
     if hosts.len() > MAX_DIRECT_HOSTS {
         let field = "number of hosts that the orchestrator contacts";
@@ -512,6 +546,7 @@ fn needed_sectors(context: &Context, ask: &OrchestratorRequest) -> Vec<SectorId>
         }
         OrchestratorRequest::Start(..) => return Vec::new(),
     };
+
     topology
         .roster()
         .sectors
@@ -539,6 +574,7 @@ fn check_health(context: &Context, signed: &SignedEvent, agents: u64) -> Result<
         is_mesh_wide,
         &context.rules.operators,
     ))?;
+
     let mut routes = context
         .topology
         .selected(event)
@@ -555,6 +591,7 @@ fn check_times(event: &SignedEvent, now: &Now) -> Result<(), EventError> {
             late_ms: late_us / 1_000,
         });
     }
+
     let ahead_us = event.target.since_us(now.mesh);
     // An event with side effects must not have a past target time (ADR 0007).
     let age_max_us = if event.strategy == Strategy::AtOnce && !event.effects {
@@ -567,6 +604,7 @@ fn check_times(event: &SignedEvent, now: &Now) -> Result<(), EventError> {
             past_ms: ahead_us.saturating_neg() / 1_000,
         });
     }
+
     if ahead_us > MAX_AHEAD_US {
         return Err(EventError::TooFarAhead {
             ahead_ms: ahead_us / 1_000,

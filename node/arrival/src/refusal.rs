@@ -274,6 +274,7 @@ impl From<EventError> for Failure {
             | EventError::Duplicate(_)
             | EventError::UnknownValue { .. } => FailureCode::Invalid,
         };
+
         Self::new(code, error.to_string())
     }
 }

@@ -146,6 +146,7 @@ impl ReportEntry {
                 rows.push(agents::selected(agent));
             }
         }
+
         let tally = Tally::all_transit(enrolled);
         Self {
             target: event.target,
@@ -249,6 +250,7 @@ impl ReportEntry {
         } = self.counts;
         let ready = acted.saturating_sub(failed);
         let transit = selected.saturating_sub(ready).saturating_sub(conflict);
+
         // Agents in TRANSIT may still answer until the event expires.
         let remaining_us = self.expires.since_us(now).max(0);
         match decide(

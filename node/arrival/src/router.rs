@@ -1,5 +1,9 @@
 //! Routes messages, requests and timers to this node's orchestrator, coordinator, cluster lead and
 //! host.
+//!
+//! [`Router::on_input`] handles what other threads send, and [`Router::work`] runs the timers.
+//! Messages from peers and from the node itself both pass through [`Router::accept`]. The host's
+//! timers need the most precision, so the router polls the host between its other steps.
 
 use mesh30k_arrival_core::event::{DownMessage, HostMessage, UpMessage};
 use mesh30k_ledger::keys::PublicKey;
@@ -55,6 +59,7 @@ impl Router {
     /// Handles one input from another thread.
     pub(super) fn on_input(&mut self, input: Input) {
         self.lead.follow_clock(&self.context);
+
         match input {
             Input::Frame {
                 from,
@@ -81,6 +86,7 @@ impl Router {
             Input::Nudge => self.refresh(),
             Input::Stop => {}
         }
+
         self.deliver_local();
         self.host.poll(&mut self.context);
     }
@@ -96,6 +102,7 @@ impl Router {
         self.host.release_around_target(&mut self.context);
         self.lead.follow_clock(&self.context);
         self.host.poll(&mut self.context);
+
         let now_us = self.context.clock.now().wall_us;
         let was_clock_set_back = self.next_refresh_us.saturating_sub(now_us) > REFRESH_US;
         if was_clock_set_back {
@@ -104,6 +111,7 @@ impl Router {
         if was_clock_set_back || now_us >= self.next_refresh_us {
             self.refresh();
         }
+
         self.poll_leads();
         self.poll_parents();
         self.deliver_local();
@@ -143,6 +151,7 @@ impl Router {
         if self.context.transport.has_local() {
             return 0;
         }
+
         let now = self.context.clock.now();
         let mesh = [
             self.lead.next_wakeup(),
@@ -155,6 +164,7 @@ impl Router {
             self.host.next_wakeup_us(&self.context),
             self.orchestrator.next_answer_us(),
         ];
+
         let next_us = mesh_us
             .chain(wall_us.into_iter().flatten())
             .min()
@@ -167,12 +177,14 @@ impl Router {
         let context = &mut self.context;
         let now = context.clock.now();
         self.next_refresh_us = now.wall_us.saturating_add(REFRESH_US);
+
         if context.refresh_rules() {
             self.host.on_rules(context);
             self.orchestrator.on_rules(context);
             self.coordinator.on_rules(context);
             self.lead.on_rules(context, &now);
         }
+
         let moved = context.refresh_topology();
         if moved {
             self.orchestrator.on_moved();
@@ -180,11 +192,13 @@ impl Router {
         }
         let added = self.lead.refresh(context, &now, moved);
         self.coordinator.refresh(context, &now);
+
         let frozen = context.refresh_freezes();
         if context.refresh_quarantine() || frozen || moved || added {
             self.host.apply_freezes(context, &now);
             self.lead.apply_freezes(context, &now);
         }
+
         self.orchestrator.watch(context, &now);
         if now.wall_us >= self.next_publish_us || frozen {
             self.publish(&now);
@@ -208,15 +222,18 @@ impl Router {
             ..mesh
         }
         .after(&before);
+
         if (locked > 0) != (before.locked > 0) {
             self.context.view.log_calibration_lock(locked, &own_locked);
         }
+
         let every_us = if warm.is_formed() {
             PUBLISH_US
         } else {
             PUBLISH_FORMING_US
         };
         self.next_publish_us = now.wall_us.saturating_add(every_us);
+
         let shared = &self.context.shared;
         shared.set_warm(warm);
         shared.metrics.locked_agents.set(locked.into());
@@ -228,6 +245,7 @@ impl Router {
         shared
             .metrics
             .set_leads("coordinator", count(self.coordinator.sectors().len()));
+
         let faults = self.lead.faults().chain(self.coordinator.faults());
         shared.set_faults(
             faults
@@ -245,6 +263,7 @@ impl Router {
             .ok()
             .map(|opened| opened.message.span().entered());
         let _peer = peer_span(from).entered();
+
         let outcome =
             outcome.and_then(|opened| self.accept(from, opened.message, opened.signer, &arrived));
         if let Err(refusal) = outcome {
@@ -342,6 +361,8 @@ impl Router {
             }
             Scope::Global | Scope::Agent(_) => return Err(Refusal::NotHere { scope: child }),
         }
+
+        // The node keeps the target times of the events that pass through it.
         match message {
             DownMessage::Prepare(prepare) => {
                 self.context.shared.expect(
@@ -422,6 +443,7 @@ impl Router {
                     .host
                     .on_estimates(context, now, from, (cluster, tenure), &estimates),
             };
+
             if let Err(refusal) = outcome {
                 self.context.refuse(from, &refusal);
             }
@@ -444,13 +466,12 @@ impl Router {
     /// [`Self::follow_election`].
     fn follow_lease(&mut self, cluster: ClusterId, now: &Now) {
         let context = &self.context;
-        let is_mine = || {
-            context
+        if !self.lead.leads(cluster)
+            && context
                 .view
                 .lead(cluster, now.mesh)
                 .is_some_and(|(lead, _)| lead == context.me)
-        };
-        if !self.lead.leads(cluster) && is_mine() {
+        {
             self.refresh();
         }
     }

@@ -47,6 +47,8 @@ pub(super) fn run(mut router: Router, inputs: &Receiver<Input>, running: &Runnin
     while !router.is_stopped() {
         running.panic_if_injected();
         router.work();
+
+        // Sleep until the next timer, unless an input arrives first.
         let idle_us = router.idle_us().clamp(0, REFRESH_US);
         let idle = Duration::from_micros(u64::try_from(idle_us).unwrap_or(0));
         match inputs.receive(idle) {
@@ -54,6 +56,8 @@ pub(super) fn run(mut router: Router, inputs: &Receiver<Input>, running: &Runnin
             Ok(input) => router.on_input(input),
             Err(RecvError::Empty) => continue,
         }
+
+        // Drain a burst of inputs before the timers run again, but stop for a quiet period.
         for input in iter::from_fn(|| inputs.try_receive()).take(BURST_MAX) {
             if matches!(input, Input::Stop) {
                 return;

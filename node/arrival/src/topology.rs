@@ -259,6 +259,7 @@ impl Topology {
                 *count = count.saturating_add(1);
             }
         };
+
         match level {
             Level::Sectors => {
                 for agent in self.selected(event) {
@@ -271,6 +272,7 @@ impl Topology {
                 }
             }
         }
+
         counts.into_values().collect()
     }
 }

@@ -65,6 +65,7 @@ impl Transport {
             self.local.push_back(message);
             return;
         }
+
         let now = self.shared.clock.now();
         self.codec.sign_with((self.key)());
         match self.codec.seal(&now, &message) {

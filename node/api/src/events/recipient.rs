@@ -37,20 +37,23 @@ impl FromStr for Recipient {
         if let Ok(id) = text.parse() {
             return Ok(Self::Id(AgentId(id)));
         }
+
         let invalid = || InvalidRecipient(text.chars().take(MEMBER_BYTES_MAX).collect());
-        let is_member = |it: &str| {
-            (1..=MEMBER_BYTES_MAX).contains(&it.len()) && it.chars().all(AgentName::allows)
-        };
         let (name, member) = match text.split_once('@') {
-            Some((name, member)) if is_member(member) => (name, Some(member.to_owned())),
+            Some((name, member)) if is_member_name(member) => (name, Some(member.to_owned())),
             Some(_) => return Err(invalid()),
             None => (text, None),
         };
+
         Ok(Self::Name {
             name: name.parse().map_err(|_| invalid())?,
             member,
         })
     }
+}
+
+fn is_member_name(text: &str) -> bool {
+    (1..=MEMBER_BYTES_MAX).contains(&text.len()) && text.chars().all(AgentName::allows)
 }
 
 impl fmt::Display for Recipient {

@@ -90,6 +90,7 @@ impl PartsOverview {
             self.cpu_us = self.cpu_us.saturating_add(run.cpu_us);
             self.peak_memory_bytes = self.peak_memory_bytes.max(run.peak_memory_bytes);
         }
+
         if let Some((host, time)) = row.host.zip(row.time) {
             self.add_host(host, row.run().is_some());
             let start_ms = time.started.since_ms(self.origin);
@@ -104,6 +105,7 @@ impl PartsOverview {
             });
             self.limit_spans();
         }
+
         let place = self
             .notable
             .partition_point(|other| rank(other) < rank(&row));
@@ -135,6 +137,7 @@ impl PartsOverview {
                 part,
             )
         };
+
         match self.spans.binary_search_by_key(&key(&span), key) {
             Ok(place) => {
                 let shared = &mut self.spans[place];

@@ -102,14 +102,17 @@ pub fn decide(
             return Err(QuorumError::Rate { field, value });
         }
     }
+
     let enrolled = counts.enrolled();
     if enrolled == 0 {
         return Err(QuorumError::NoneEnrolled);
     }
+
     let rate = |count: u64| count as f64 / enrolled as f64;
     let ready = rate(counts.ready);
     let conflict = rate(counts.conflict);
     let transit = rate(counts.transit);
+
     Ok(
         if ready >= rates.ready_min && conflict <= rates.conflict_max {
             QuorumDecision::Proceed {

@@ -68,6 +68,9 @@ impl ArrivalHandle {
             wait_us,
             answer,
         };
+
+        // If the caller drops this future during the wait, `open` tells the thread that the poll
+        // has ended.
         self.0
             .inputs
             .try_send(Input::Subscriber(poll))
@@ -75,6 +78,7 @@ impl ArrivalHandle {
         open.session.replace(session);
         let outcome = tokio::time::timeout(wait.max(WAIT_MIN), answered).await;
         open.session.take();
+
         match outcome {
             Ok(Ok(notices)) => Ok(notices?),
             Ok(Err(_stopped)) => Err(SubscriberError::Busy),

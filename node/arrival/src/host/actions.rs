@@ -192,6 +192,7 @@ impl AttachedAgents for Agents<'_> {
                 "its node's clock is not synchronised yet",
             ));
         }
+
         let action = self.events.get(&event).ok_or(MissReason::NotReady)?;
         // The signature decides who acts, not the cluster lead. Only the class may have changed
         // since the selection.
@@ -211,6 +212,7 @@ impl AttachedAgents for Agents<'_> {
                 "the event does not select it",
             ));
         }
+
         self.context
             .shared
             .programs
@@ -269,6 +271,7 @@ impl Host {
         let Some(action) = self.actions.events.get_mut(&prepare.event) else {
             return;
         };
+
         let event = &action.signed.event;
         for entry in prepare
             .entries
@@ -278,6 +281,8 @@ impl Host {
             self.actions
                 .subscribers
                 .enrol(host_time(now), event, entry.agent);
+
+            // Fetch the context only once an agent of this host would accept the event.
             if matches!(action.files, Files::NotRequested)
                 && let Some(programs) = context.shared.programs.get()
                 && programs.handler(entry.agent, event, &action.caller).is_ok()
@@ -344,6 +349,7 @@ impl Host {
         self.agents
             .set_mesh_offset_us(now.mesh.since_us(TimeUs(now.wall_us)));
         self.agents.set_clock_bound_us(now.bound_us);
+
         let Actions {
             subscribers,
             events,
@@ -355,6 +361,7 @@ impl Host {
                 subscribers.on_context(*event, result);
             }
         }
+
         subscribers.set_has_mesh_time(now.bound_us.is_some());
         for ended in subscribers.poll(
             now.mesh,
@@ -370,13 +377,16 @@ impl Host {
                 drop(poll.send(Ok(Vec::new())));
             }
         }
+
         self.actions.answer_polls(&now);
+
         for (event, agent, progress) in self.actions.subscribers.take_progress() {
             if let Some(action) = self.actions.events.get_mut(&event) {
                 record(&context.shared, &now, action, agent, &progress);
                 action.unreported.push((agent, progress));
             }
         }
+
         for (event, action) in &mut self.actions.events {
             for (agent, progress) in action.take_reportable() {
                 self.agents
@@ -394,6 +404,7 @@ fn record(shared: &Shared, now: &Now, action: &Action, agent: AgentId, progress:
             programs.note_action(agent, is_success);
         }
     };
+
     match progress {
         Progress::Received => {}
         Progress::Ready { took_us } => {
@@ -428,6 +439,7 @@ fn record(shared: &Shared, now: &Now, action: &Action, agent: AgentId, progress:
                 clock_bound_us = now.bound_us,
                 "program dropped out of the event"
             );
+
             shared.participation().on_missed(event.id, miss.reason);
             if let Some(staged) = action.context()
                 && matches!(

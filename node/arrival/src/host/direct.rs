@@ -96,6 +96,7 @@ impl Host {
                 copies.entry(orchestrator).or_default().push(answer.clone());
             }
         }
+
         for (orchestrator, answers) in copies {
             let copy = HostReply {
                 cluster: reply.cluster,

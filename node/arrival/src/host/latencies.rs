@@ -105,6 +105,9 @@ impl Measured {
         };
         let processing_p50_us = at(500_000);
         let processing_p95_us = at(950_000);
+
+        // The cluster lead measures the total latency, so the network delay is what remains without
+        // the processing time.
         let (one_way_p50_us, one_way_p95_us) = match self.seen {
             Some((median_us, spread_us)) => {
                 let p50 = median_us.saturating_sub(processing_p50_us);
@@ -119,6 +122,7 @@ impl Measured {
             }
             None => (0, 0),
         };
+
         Impedance {
             one_way_p50_us,
             one_way_p95_us,

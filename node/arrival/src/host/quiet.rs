@@ -68,10 +68,12 @@ impl QuietSchedule {
                 self.targets.pop_first();
                 continue;
             }
+
             let due_us = first.saturating_sub(BEFORE_US).max(self.rest_until_us);
             if now_us < due_us {
                 return None;
             }
+
             self.targets.pop_first();
             let end_us = released_us.saturating_add(self.return_us);
             self.rest_until_us = end_us.saturating_add(end_us.saturating_sub(now_us));

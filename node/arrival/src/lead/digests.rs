@@ -42,12 +42,14 @@ impl Digests {
         let Some(&expected) = self.0.get(&said.event) else {
             return said.groups.clone();
         };
+
         let truth = expected.to_string();
         let (right, wrong): (Vec<_>, Vec<_>) = said
             .groups
             .iter()
             .cloned()
             .partition(|group| group.answer == truth);
+
         // Blame the agent that actually answered, which may be a standby. Ignore agents of other
         // hosts, because a host may report only for its own.
         let agents = &context.topology.roster().agents;
@@ -63,6 +65,7 @@ impl Digests {
                     .insert(release.agent);
             }
         }
+
         for group in wrong.into_iter().take(GROUPS_MAX) {
             let text = group
                 .answer
@@ -85,6 +88,7 @@ impl Digests {
                     .suspect(Suspicion::new(agent, observation.clone()));
             }
         }
+
         right
     }
 }

@@ -37,11 +37,15 @@ impl Orchestrator {
         let request = &params.request;
         let selection = select(context, params)?;
         let selected: Vec<&AgentRecord> = context.topology.matching(&selection).collect();
+
+        // Cluster leads probe emulated agents, but not the programs of an action. Each group therefore
+        // has its own estimate of the lead time.
         let is_action = request.purpose == Purpose::Action;
         let (programs, probed): (Vec<&AgentRecord>, Vec<&AgentRecord>) = selected
             .iter()
             .copied()
             .partition(|agent| is_action && is_attached(agent));
+
         let total = u32::try_from(selected.len()).unwrap_or(u32::MAX);
         let minimum = match request.minimum {
             Some(minimum) if is_action => minimum.of(total),
@@ -66,6 +70,7 @@ impl Orchestrator {
         } else {
             plan(now, &report, &rules, &inputs)?.needs_us
         };
+
         let preparation = preparation(params, &programs);
         let counting_us = if minimum > 0 { MINIMUM_LEAD_US } else { 0 };
         let needs_us = probed_us
@@ -75,6 +80,9 @@ impl Orchestrator {
             .max(preparation.ample_us)
             .saturating_add(counting_us);
         let earliest = now.plus_us(needs_us);
+
+        // Keep a requested time even if it is too soon, so that the answer can say how many agents
+        // would be ready. With `at_best`, move it instead.
         let requested = request
             .at_us
             .map(TimeUs)
@@ -82,6 +90,7 @@ impl Orchestrator {
         let target = requested
             .filter(|target| *target >= earliest || !request.at_best)
             .unwrap_or(now.plus_us(best_us));
+
         // The event has no id yet. The field `at` links this line to "event started".
         debug!(
             at = %target,
@@ -106,6 +115,7 @@ impl Orchestrator {
         } else {
             &[]
         };
+
         Ok(PlanAnswer {
             now_us: now.0,
             earliest_us: earliest.0,
@@ -204,6 +214,7 @@ fn inputs(request: &PlanRequest, agents: &[&AgentRecord]) -> PlanInputs {
     } else {
         DEFAULT_CONFIDENCE_PPM
     };
+
     PlanInputs {
         target: None,
         classes: class_set(agents.iter().map(|agent| agent.class)),
@@ -221,14 +232,15 @@ fn inputs(request: &PlanRequest, agents: &[&AgentRecord]) -> PlanInputs {
 fn preparation(params: &PlanParams, programs: &[&AgentRecord]) -> Preparation {
     let directory = &params.directory;
     // A context switch does not call an agent that does not subscribe.
-    let work_us = |agent: &AgentRecord| match directory.agents.get(&agent.id) {
-        Some(entry) if agent.capabilities.contains(Capabilities::ACTUATE) && entry.is_online => {
-            entry.work_us
-        }
-        _ => 0,
-    };
-    Preparation::of(
-        programs.iter().map(|agent| (agent.node, work_us(agent))),
-        params.request.context_bytes,
-    )
+    let work = programs
+        .iter()
+        .map(|agent| match directory.agents.get(&agent.id) {
+            Some(entry)
+                if agent.capabilities.contains(Capabilities::ACTUATE) && entry.is_online =>
+            {
+                (agent.node, entry.work_us)
+            }
+            _ => (agent.node, 0),
+        });
+    Preparation::of(work, params.request.context_bytes)
 }

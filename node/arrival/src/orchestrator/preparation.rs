@@ -51,6 +51,7 @@ impl Preparation {
                 work_us.min(WORK_MAX_US)
             });
         }
+
         let Some(most_on_host) = per_host.values().copied().max() else {
             return Self {
                 least_us: 0,
@@ -58,6 +59,7 @@ impl Preparation {
                 notice_ms: NOTICE_MIN_MS,
             };
         };
+
         let contention_us = most_on_host
             .saturating_mul(PER_PROGRAM_US)
             .min(CONTENTION_MAX_US);
@@ -68,6 +70,7 @@ impl Preparation {
                 .saturating_mul(rounds)
                 .saturating_add(DELIVERY_US)
         });
+
         let ample_us = transfer_us.saturating_add(DELIVERY_US + 2 * slowest_us + contention_us);
         let notice_ms = u32::try_from((ample_us / 1_000).saturating_mul(2)).unwrap_or(u32::MAX);
         Self {

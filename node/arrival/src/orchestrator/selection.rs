@@ -26,6 +26,7 @@ pub(super) fn select(context: &Context, params: &PlanParams) -> Result<Selection
     } = params;
     let topology = &context.topology;
     let is_named = !request.to.is_empty();
+
     let needed = match (request.purpose, request.context_bytes) {
         (Purpose::Action, None) => Capabilities::ACTUATE,
         (Purpose::Action, Some(_)) if is_named => Capabilities::ATTACHED,
@@ -43,6 +44,7 @@ pub(super) fn select(context: &Context, params: &PlanParams) -> Result<Selection
         capabilities: capabilities(request)?.union(needed).0,
         agents: directory.resolve(topology.roster(), &request.to, needed)?,
     };
+
     let now = context.clock.now().mesh;
     // A live host ends the subscription of a detached id. If the ledger has one, the heartbeat may
     // predate a new agent.
@@ -60,6 +62,7 @@ pub(super) fn select(context: &Context, params: &PlanParams) -> Result<Selection
         }
         None => wanted.map(|agent| agent.id).collect(),
     };
+
     if chosen.is_empty() {
         let mut attached = topology.roster().agents.values().filter(is_wanted);
         let lacks_subscriber =
@@ -70,6 +73,8 @@ pub(super) fn select(context: &Context, params: &PlanParams) -> Result<Selection
             EventError::EmptySet
         });
     }
+
+    // Decide whether the event lists the chosen ids, or leaves the selection to its filters.
     selection.agents.clear();
     let is_everyone = topology.matching(&selection).count() == chosen.len();
     let is_explicit = is_named || request.sample.is_some();
@@ -82,6 +87,7 @@ pub(super) fn select(context: &Context, params: &PlanParams) -> Result<Selection
     let emulated = chosen.len().saturating_sub(programs);
     let pins_programs =
         request.purpose == Purpose::Action && programs > 0 && emulated <= EMULATED_LISTED_MAX;
+
     // If there are too many agents to list, the ids of detached agents stay selected and are
     // reported as misses.
     let needs_list = if chosen.len() <= MAX_NAMED_AGENTS {
@@ -134,6 +140,7 @@ fn reachable<'a>(context: &Context, agents: impl Iterator<Item = &'a AgentRecord
     let now = context.clock.now().mesh;
     let health = context.view.health();
     let mut gone: BTreeMap<(SectorId, NodeId), bool> = BTreeMap::new();
+
     let is_reachable = |agent: &&AgentRecord| {
         let sector = agent.cluster.sector;
         let is_gone = gone

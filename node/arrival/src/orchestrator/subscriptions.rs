@@ -58,10 +58,12 @@ impl Subscriptions {
         } else {
             topology.kept().clone()
         };
+
         self.asked.retain(|sector, _| sectors.contains(sector));
         self.heard.retain(|sector, _| sectors.contains(sector));
         self.missed.retain(|sector| sectors.contains(sector));
         self.machines.retain(|sector, _| sectors.contains(sector));
+
         for sector in sectors.iter().copied() {
             self.machines
                 .entry(sector)
@@ -69,6 +71,8 @@ impl Subscriptions {
             let Some(coordinator) = context.view.coordinator(sector) else {
                 continue;
             };
+
+            // Subscribe again if the coordinator has changed or the renewal is due.
             let asked = self.asked.get(&sector);
             if asked.is_none_or(|(node, at)| *node != coordinator || *at <= now.wall_us) {
                 let wants_report = !self.heard.contains_key(&sector);

@@ -48,6 +48,7 @@ impl Counts {
                 !row.has_acted() && row.miss.as_ref().is_some_and(|miss| miss.reason == reason)
             })
         };
+
         Self {
             selected: rows.len() as u64,
             received: count(&|row| row.stage >= Stage::Received),
@@ -98,6 +99,7 @@ pub(super) fn apply(rows: &mut [EventAgentRow], outcomes: Vec<AgentOutcome>) {
             }
         }
     }
+
     for row in rows
         .iter_mut()
         .filter(|row| !row.has_acted() && row.miss.is_none())

@@ -122,25 +122,22 @@ impl ClockLink {
     /// # Errors
     /// Returns the reason if the exchange is rejected. Rejections are also counted.
     pub fn record(&mut self, exchange: Exchange) -> Result<(), SampleError> {
-        let checked = exchange.check().and_then(|()| {
-            let sent_at = exchange.t1;
-            // An exchange sent after the newest stored one cannot be a duplicate.
-            let may_be_held = self.ring.back().is_some_and(|newest| sent_at <= newest.t1);
-            let known = may_be_held && self.ring.iter().any(|e| e.t1 == sent_at);
-            if known {
-                Err(SampleError::Duplicate { sent_at })
-            } else {
-                Ok(())
-            }
-        });
+        let checked = match exchange.check() {
+            Ok(()) if self.is_duplicate(&exchange) => Err(SampleError::Duplicate {
+                sent_at: exchange.t1,
+            }),
+            checked => checked,
+        };
         if let Err(error) = checked {
             self.rejected.count(error);
             return Err(error);
         }
+
         if self.may_span_step(&exchange) {
             self.rejected.too_good = self.rejected.too_good.saturating_add(1);
             return Ok(());
         }
+
         match self.contradiction(&exchange) {
             Some(how) => self.hold_over(exchange, how),
             None => {
@@ -150,6 +147,15 @@ impl ClockLink {
             }
         }
         Ok(())
+    }
+
+    fn is_duplicate(&self, exchange: &Exchange) -> bool {
+        // An exchange sent after the newest stored one cannot be a duplicate.
+        let may_be_held = self
+            .ring
+            .back()
+            .is_some_and(|newest| exchange.t1 <= newest.t1);
+        may_be_held && self.ring.iter().any(|held| held.t1 == exchange.t1)
     }
 
     /// Returns `true` if the exchange would set a new minimum round trip although the child was
@@ -168,6 +174,7 @@ impl ClockLink {
     fn accept(&mut self, exchange: Exchange) {
         let rho_ppm = self.rho_ppm();
         let kept = self.kept;
+
         let gone = if self.ring.len() >= RING_LEN {
             self.ring.pop_front()
         } else {
@@ -178,12 +185,15 @@ impl ClockLink {
         }
         self.ring.push_back(exchange);
         self.unfitted = self.unfitted.saturating_add(1);
+
         // Once the ring buffer is full, one more exchange barely changes the fitted rate, so refit
         // only occasionally.
         if self.ring.len() < RING_LEN || self.unfitted >= REFIT_EVERY {
             self.refit();
             self.unfitted = 0;
         }
+
+        // The minimum and the best sample may be among the exchanges that were just dropped.
         let left = [gone, kept.filter(|_| self.kept != kept)];
         self.update_minimum(exchange, left);
         self.update_best(exchange, left, rho_ppm);
@@ -263,6 +273,7 @@ impl ClockLink {
         else {
             return;
         };
+
         let from_known_us = (offset_us - known.offset_us).abs();
         let from_suspect_us = (offset_us - suspect.offset_us()).abs();
         if from_known_us > known.bound_us + bound_us {
@@ -355,18 +366,21 @@ impl ClockLink {
         let estimate = self.estimate(exchange.t4)?;
         let best = self.best.as_ref()?;
         let last = self.ring.back().map_or(0.0, |e| age_us(e, exchange.t4));
+
         let gap = (exchange.offset_us() - estimate.offset_us).abs();
         let slack = STEP_DRIFT_PPM * last / 1e6 + STEP_FLOOR_US;
         let delay = exchange.delay_us() as f64;
         if gap > estimate.bound_us + delay / 2.0 + slack {
             return Some(Contradiction::Certain);
         }
+
         // Skip step detection while there are too few samples to trust the minimum round trip. Also
         // skip it for an exchange with a new minimum round trip, which is the best evidence of the
         // offset.
         if self.ring.len() < SMALL_STEP_CONFIRMATIONS || delay <= estimate.delay_min_us {
             return None;
         }
+
         // On an unchanged path, two offsets can differ only by the queueing delay above the minimum
         // round trip.
         let queued = (delay + best.delay_us() as f64) / 2.0 - estimate.delay_min_us;
@@ -461,6 +475,7 @@ impl ClockLink {
             .map_or(i64::MAX, |(us, _)| us);
         let minimum = of_ring_us.min(of_window_us) as f64;
         let allowance_us = (0.1 * minimum).max(2_000.0);
+
         let points: Vec<(f64, f64, f64)> = self
             .ring
             .iter()

@@ -49,6 +49,7 @@ pub fn check_parent_clock(samples: &[ParentClockSample]) -> ParentClockCheck {
         .iter()
         .filter(|s| s.error_us.is_finite() && s.sigma_us.is_finite() && s.bound_us.is_finite())
         .collect();
+
     let against = |sign: f64| {
         usable
             .iter()
@@ -59,6 +60,7 @@ pub fn check_parent_clock(samples: &[ParentClockSample]) -> ParentClockCheck {
     if usable.len() < MIN_CHILDREN || most as f64 <= SUSPECT_SHARE * usable.len() as f64 {
         return ParentClockCheck::default();
     }
+
     let mut errors: Vec<f64> = usable.iter().map(|s| s.error_us).collect();
     errors.sort_by(f64::total_cmp);
     let middle = errors
@@ -80,13 +82,16 @@ pub fn check_parent_clock(samples: &[ParentClockSample]) -> ParentClockCheck {
 /// missing or implausible entry counts as zero. The result is therefore zero unless most of the
 /// clocks differ in the same direction.
 pub fn median_parent_error_us(errors_us: impl Iterator<Item = Option<f64>>) -> f64 {
-    let plausible = |error_us: Option<f64>| {
-        error_us
-            .filter(|us| us.abs() <= MESH_TIME_GAP_MAX_US)
-            .unwrap_or(0.0)
-    };
-    let mut errors_us: Vec<f64> = errors_us.map(plausible).chain([0.0]).collect();
+    let mut errors_us: Vec<f64> = errors_us
+        .map(|error_us| {
+            error_us
+                .filter(|us| us.abs() <= MESH_TIME_GAP_MAX_US)
+                .unwrap_or(0.0)
+        })
+        .chain([0.0])
+        .collect();
     errors_us.sort_by(f64::total_cmp);
+
     let middle = |count: usize| errors_us.get(count / 2).copied().unwrap_or(0.0);
     // Of two middle values, take the one that is closer to zero.
     middle(errors_us.len().saturating_sub(1))

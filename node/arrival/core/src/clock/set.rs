@@ -130,20 +130,18 @@ impl ClockSet {
         let Some((offset_us, bound_us)) = self.host_offset(&agreed, now) else {
             return Some(self.refined_by_mesh_time(&agreed, now).unwrap_or(agreed));
         };
+
         let own = OffsetVote {
             offset_us: offset_us - self.parent_error_us,
             bound_us,
             // Root distance is half the round trip plus dispersion.
             delay_min_us: 2.0 * bound_us,
         };
-        let anchors = OffsetVote {
-            offset_us: agreed.offset_us,
-            bound_us: agreed.bound_us,
-            delay_min_us: agreed.delay_min_us,
-        };
+        let anchors = vote_of(&agreed);
         if (own.offset_us - anchors.offset_us).abs() > own.bound_us + anchors.bound_us {
             return Some(agreed);
         }
+
         let offset_us = weighted_mean([&anchors, &own].into_iter())?;
         let shift = |v: &OffsetVote| (v.offset_us - offset_us).abs();
         Some(ClockEstimate {
@@ -168,17 +166,15 @@ impl ClockSet {
         if (reported_us - agreed.offset_us).abs() > agreed.bound_us {
             return None;
         }
-        let measured = OffsetVote {
-            offset_us: agreed.offset_us,
-            bound_us: agreed.bound_us,
-            delay_min_us: agreed.delay_min_us,
-        };
+
+        let measured = vote_of(agreed);
         let reported = OffsetVote {
             offset_us: reported_us,
             delay_min_us: MESH_TIME_DELAY_US,
             ..measured
         };
         let offset_us = weighted_mean([&measured, &reported].into_iter())?;
+
         Some(ClockEstimate {
             offset_us,
             bound_us: agreed.bound_us + (offset_us - agreed.offset_us).abs(),
@@ -211,20 +207,15 @@ impl ClockSet {
         if self.links.len() == 1 {
             return self.links.values().next()?.estimate(now);
         }
+
         let estimates: Vec<ClockEstimate> = self
             .links
             .values()
             .filter_map(|l| l.estimate(now))
             .collect();
-        let votes: Vec<OffsetVote> = estimates
-            .iter()
-            .map(|e| OffsetVote {
-                offset_us: e.offset_us,
-                bound_us: e.bound_us,
-                delay_min_us: e.delay_min_us,
-            })
-            .collect();
+        let votes: Vec<OffsetVote> = estimates.iter().map(vote_of).collect();
         let verdict = vote(&votes)?;
+
         let agreeing: Vec<&ClockEstimate> = verdict
             .agreeing
             .iter()
@@ -233,6 +224,7 @@ impl ClockSet {
         let nearest = agreeing
             .iter()
             .min_by(|a, b| a.delay_min_us.total_cmp(&b.delay_min_us))?;
+
         let shift = |e: &&ClockEstimate| (e.offset_us - verdict.offset_us).abs();
         Some(ClockEstimate {
             offset_us: verdict.offset_us,
@@ -249,6 +241,14 @@ impl ClockSet {
     /// Returns the link for one time source.
     pub fn link(&self, anchor: NodeId) -> Option<&ClockLink> {
         self.links.get(&anchor)
+    }
+}
+
+const fn vote_of(estimate: &ClockEstimate) -> OffsetVote {
+    OffsetVote {
+        offset_us: estimate.offset_us,
+        bound_us: estimate.bound_us,
+        delay_min_us: estimate.delay_min_us,
     }
 }
 

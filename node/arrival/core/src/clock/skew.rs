@@ -60,6 +60,7 @@ fn weighted_fit(points: &[SkewPoint]) -> Option<Line> {
     {
         return None;
     }
+
     let (low, high) = points
         .iter()
         .fold((f64::MAX, f64::MIN), |(l, h), (x, _, _)| {
@@ -68,7 +69,8 @@ fn weighted_fit(points: &[SkewPoint]) -> Option<Line> {
     if high - low < MIN_SPAN_S {
         return None;
     }
-    let weight = |noise_us: f64| 1.0 / (NOISE_FLOOR_US + noise_us.max(0.0)).powi(2);
+
+    // Weighted least squares.
     let total: f64 = points.iter().map(|(_, _, n)| weight(*n)).sum();
     let mean_x = points.iter().map(|(x, _, n)| weight(*n) * x).sum::<f64>() / total;
     let mean_y = points.iter().map(|(_, y, n)| weight(*n) * y).sum::<f64>() / total;
@@ -83,8 +85,10 @@ fn weighted_fit(points: &[SkewPoint]) -> Option<Line> {
     if spread <= 0.0 {
         return None;
     }
+
     let slope = shared / spread;
     let intercept_us = mean_y - slope * mean_x;
+
     let misfit: f64 = points
         .iter()
         .map(|(x, y, n)| weight(*n) * (y - intercept_us - slope * x).powi(2))
@@ -94,10 +98,16 @@ fn weighted_fit(points: &[SkewPoint]) -> Option<Line> {
     // is 1 after weighting.
     let variance = (misfit / degrees).max(1.0);
     let residual_us = (misfit / total).max(0.0).sqrt();
+
     Some(Line {
         slope,
         intercept_us,
         residual_us,
         error: (variance / spread).sqrt(),
     })
+}
+
+/// Returns the weight of a point, which is the inverse variance of its noise.
+fn weight(noise_us: f64) -> f64 {
+    1.0 / (NOISE_FLOOR_US + noise_us.max(0.0)).powi(2)
 }

@@ -235,6 +235,7 @@ impl TimeSources {
             .iter()
             .filter_map(|node| Some((*node, self.estimate(*node, now, at)?)));
         let mut clocks: Vec<(NodeId, ClockEstimate)> = known.take(SOURCES).collect();
+
         let mut outliers = Vec::new();
         let estimate = match clocks[..] {
             [] => return None,
@@ -286,6 +287,7 @@ impl TimeSources {
                 samples: 0,
             });
         }
+
         let source = self
             .sources
             .get(&node)
@@ -294,6 +296,8 @@ impl TimeSources {
             return None;
         }
         let measured = source.link.estimate(at)?;
+
+        // A hub reports how far mesh time is from its own clock, and the error bound of that value.
         let HubCorrection {
             offset_us,
             skew_ppm,
@@ -311,27 +315,29 @@ impl TimeSources {
     /// Returns the polled validators that have no exchange in flight, each with its due time.
     /// Validators are polled in order, up to the third that is not failing.
     fn idle(&self) -> impl Iterator<Item = (NodeId, TimeMs)> {
-        let is_failing = |node: &NodeId| {
-            self.sources
-                .get(node)
-                .is_some_and(|source| source.failing_since.is_some())
-        };
         let last = self
             .validators
             .iter()
             .enumerate()
-            .filter(|(_, node)| !is_failing(node))
+            .filter(|(_, node)| !self.is_failing(**node))
             .nth(SOURCES - 1);
         let polled = self
             .validators
             .iter()
             .take(last.map_or(usize::MAX, |(index, _)| index.saturating_add(1)));
+
         polled.filter_map(|node| {
             self.sources
                 .get(node)
                 .filter(|source| !source.is_in_flight)
                 .map(|source| (*node, source.due_at))
         })
+    }
+
+    fn is_failing(&self, node: NodeId) -> bool {
+        self.sources
+            .get(&node)
+            .is_some_and(|source| source.failing_since.is_some())
     }
 }
 

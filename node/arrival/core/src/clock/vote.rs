@@ -36,6 +36,7 @@ pub fn vote(votes: &[OffsetVote]) -> Option<CombinedOffset> {
         .enumerate()
         .filter(|(_, v)| v.offset_us.is_finite() && v.bound_us.is_finite() && v.bound_us >= 0.0)
         .collect();
+
     let mut best: Option<(usize, f64, Vec<usize>)> = None;
     // The best common interval starts at the lower end of one of the intervals.
     for (_, candidate) in &usable {
@@ -49,6 +50,7 @@ pub fn vote(votes: &[OffsetVote]) -> Option<CombinedOffset> {
             .iter()
             .map(|(_, high)| high - low)
             .fold(f64::MAX, f64::min);
+
         let better = best
             .as_ref()
             .is_none_or(|(n, w, _)| members.len() > *n || (members.len() == *n && width < *w));
@@ -60,6 +62,7 @@ pub fn vote(votes: &[OffsetVote]) -> Option<CombinedOffset> {
             ));
         }
     }
+
     let (_, _, agreeing) = best?;
     let offset_us = weighted_mean(agreeing.iter().filter_map(|i| votes.get(*i)))?;
     Some(CombinedOffset {

@@ -153,24 +153,29 @@ impl DelayModel {
         prior: &ClassPrior,
         kappa: f64,
     ) -> DelaySummary {
-        let u = match clock {
+        let delays = match clock {
             Some(clock) if self.path.len() >= MIN_SAMPLES => self.delays(clock),
             _ => None,
         };
+        let (delay_us, delay_spread_us) =
+            delays.unwrap_or((prior.delay_us, 2.0 * prior.delay_spread_us));
+
         let own_work = self.work.len() >= MIN_SAMPLES;
-        let b = if own_work { self.works() } else { None };
-        let (u_mid, u_spread) = u.unwrap_or((prior.delay_us, 2.0 * prior.delay_spread_us));
-        let (b_mid, b_spread) = b.unwrap_or((prior.work_us, 2.0 * prior.work_spread_us));
+        let works = if own_work { self.works() } else { None };
+        let (work_us, work_spread_us) =
+            works.unwrap_or((prior.work_us, 2.0 * prior.work_spread_us));
+
         let doubled = if self.unsettled > 0 { 2.0 } else { 1.0 };
         DelaySummary {
-            median_us: u_mid + kappa * b_mid,
-            spread_us: (doubled * (u_spread + kappa * b_spread)).max(MIN_SPREAD_US),
-            way_us: (u_mid + doubled * ONE_WAY_SPREADS * u_spread).max(0.0),
-            delivery_us: (u_mid + doubled * DELIVERY_SPREADS * u_spread).clamp(0.0, MAX_LEAD_US),
-            work_us: kappa * b_mid,
-            work_spread_us: (kappa * b_spread).max(MIN_SPREAD_US),
+            median_us: delay_us + kappa * work_us,
+            spread_us: (doubled * (delay_spread_us + kappa * work_spread_us)).max(MIN_SPREAD_US),
+            way_us: (delay_us + doubled * ONE_WAY_SPREADS * delay_spread_us).max(0.0),
+            delivery_us: (delay_us + doubled * DELIVERY_SPREADS * delay_spread_us)
+                .clamp(0.0, MAX_LEAD_US),
+            work_us: kappa * work_us,
+            work_spread_us: (kappa * work_spread_us).max(MIN_SPREAD_US),
             lead_max_us: prior.lead_max_us,
-            warm: u.is_some() && own_work,
+            warm: delays.is_some() && own_work,
         }
     }
 
@@ -219,6 +224,7 @@ impl DelayModel {
         if lead_us >= summary.median_us {
             return tail.share_below(z(lead_us) - self.correction).max(0.5);
         }
+
         // `tail` covers only latencies above the median, so mirror the value. Latencies are roughly
         // log-normal, so half the median is as unlikely as twice the median.
         let mirrored_us = summary.median_us * summary.median_us / lead_us.max(f64::MIN_POSITIVE);

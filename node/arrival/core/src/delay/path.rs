@@ -105,6 +105,8 @@ impl PathRing {
                 .get(usize::from(place))
                 .map_or(f64::INFINITY, |sample| delay_us(*sample, clock))
         };
+
+        // A new skew can reorder all samples. Otherwise, only the new ones need a place.
         if self.skew_ppm.to_bits() != clock.skew_ppm.to_bits() {
             insertion_sort(by_delay, delay_at);
         } else {
@@ -114,6 +116,8 @@ impl PathRing {
         }
         self.sorted_len = by_delay.len();
         self.skew_ppm = clock.skew_ppm;
+
+        // Leave out implausible delays at both ends.
         let from = by_delay.partition_point(|place| delay_at(*place) <= -MAX_SAMPLE_US);
         let to = by_delay.partition_point(|place| delay_at(*place) < MAX_SAMPLE_US);
         let sound = by_delay.get(from..to)?;

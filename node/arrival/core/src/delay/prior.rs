@@ -74,6 +74,7 @@ impl ClassPrior {
         } else {
             MAX_LEAD_US
         };
+
         Self {
             delay_us,
             delay_spread_us,

@@ -125,21 +125,17 @@ impl TailReading {
         if total <= 0.0 {
             return 0.0;
         }
+
         // Find the first bucket at which the cumulative weight reaches `wanted`. Requiring a
         // positive weight skips empty buckets.
         let wanted = (p.clamp(0.0, 1.0) * total).min(total);
         let index = self
             .cumulative
             .partition_point(|sum| *sum < wanted || *sum <= 0.0);
-        let before = |list: &[f64]| {
-            index
-                .checked_sub(1)
-                .and_then(|last| list.get(last))
-                .copied()
-                .unwrap_or(0.0)
-        };
-        let below = before(&self.cumulative);
-        let low = before(edges());
+
+        // Interpolate within the bucket.
+        let below = value_before(&self.cumulative, index);
+        let low = value_before(edges(), index);
         let inside = self.cumulative.get(index).copied().unwrap_or(total) - below;
         let share = if inside > 0.0 {
             ((wanted - below) / inside).clamp(0.0, 1.0)
@@ -155,19 +151,14 @@ impl TailReading {
         if total <= 0.0 || z.is_nan() {
             return 0.0;
         }
+
         let index = edges().partition_point(|edge| *edge <= z);
         let Some(upto) = self.cumulative.get(index) else {
             return 1.0;
         };
-        let before = |list: &[f64]| {
-            index
-                .checked_sub(1)
-                .and_then(|last| list.get(last))
-                .copied()
-                .unwrap_or(0.0)
-        };
-        let below = before(&self.cumulative);
-        let low = before(edges());
+
+        let below = value_before(&self.cumulative, index);
+        let low = value_before(edges(), index);
         let inside = ((z - low) / (upper_edge(index) - low)).clamp(0.0, 1.0);
         ((below + (upto - below) * inside) / total).clamp(0.0, 1.0)
     }
@@ -175,6 +166,15 @@ impl TailReading {
     fn weight(&self) -> f64 {
         self.cumulative.last().copied().unwrap_or(0.0)
     }
+}
+
+/// Returns the value before `index`, or zero for the first bucket.
+fn value_before(values: &[f64], index: usize) -> f64 {
+    index
+        .checked_sub(1)
+        .and_then(|last| values.get(last))
+        .copied()
+        .unwrap_or(0.0)
 }
 
 fn bucket(z: f64) -> usize {

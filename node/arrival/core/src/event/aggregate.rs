@@ -204,6 +204,7 @@ impl Tally {
         self.timed = self.timed.saturating_add(other.timed);
         self.predicted = self.predicted.saturating_add(other.predicted);
         self.work_predicted = self.work_predicted.saturating_add(other.work_predicted);
+
         if let Some(slowest) = other.slowest {
             self.note_slowest(slowest);
         }

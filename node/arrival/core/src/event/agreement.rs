@@ -24,15 +24,19 @@ impl Agreement {
         let total = answers
             .iter()
             .fold(0_u64, |sum, (_, count)| sum.saturating_add(*count));
+
+        // A tie goes to the answer that sorts first.
         let most = answers
             .iter()
             .max_by(|a, b| a.1.cmp(&b.1).then_with(|| b.0.cmp(&a.0)));
         let agreeing = most.map_or(0, |(_, count)| *count);
+
         let differing = total.saturating_sub(agreeing);
         let share = differing
             .saturating_mul(1_000_000)
             .checked_div(total)
             .unwrap_or(0);
+
         Self {
             majority: most.map(|(answer, _)| answer.clone()),
             agreeing,

@@ -114,6 +114,7 @@ impl DirectLines {
         let target = event.target;
         let roll_call =
             Some(target.minus_us(ROLL_CALL_US)).filter(|at| event.minimum > 0 && *at > now);
+
         let mut hosts: BTreeMap<NodeId, HostLine> = BTreeMap::new();
         for link in programs {
             let new_line = || HostLine {
@@ -135,6 +136,7 @@ impl DirectLines {
                 .programs
                 .insert(link.agent, program);
         }
+
         Self {
             target,
             hosts,
@@ -160,6 +162,7 @@ impl DirectLines {
         now: MeshTimeUs,
         event: &SignedEvent,
     ) -> Vec<(NodeId, DirectOrder)> {
+        // The roll call: every host counts as absent until it answers again.
         if self.roll_call.take_if(|at| *at <= now).is_some() {
             for line in self.hosts.values_mut() {
                 line.is_present = false;
@@ -167,6 +170,8 @@ impl DirectLines {
             }
             return self.orders(event, Stage::Started);
         }
+
+        // After T, ask again for missing reports, at intervals that double.
         if self.next_reminder <= now {
             self.next_reminder = now.plus_us(now.since_us(self.target));
             for line in self.hosts.values_mut() {
@@ -174,6 +179,7 @@ impl DirectLines {
             }
             return self.orders(event, Stage::Started);
         }
+
         let up_to = self.listed_up_to();
         let mut orders = Vec::new();
         for (host, line) in self.hosts.iter_mut().filter(|(_, line)| line.is_open()) {
@@ -244,6 +250,7 @@ impl DirectLines {
             .flat_map(|line| line.programs.values());
         let ready = present.filter(|program| program.progress.holds()).count();
         let ready = u32::try_from(ready).unwrap_or(u32::MAX);
+
         // The tree also counts programs that would get no go, because their hosts do not answer on
         // the direct line.
         let others = enrolled.saturating_sub(self.progress().count() as u64);
@@ -267,6 +274,7 @@ impl DirectLines {
         let mut added = Vec::new();
         for (agent, program) in self.hosts.values().flat_map(|line| &line.programs) {
             let outcome = program.outcome(*agent);
+
             let index = tally
                 .outcomes
                 .binary_search_by_key(agent, |known| known.agent)
@@ -277,12 +285,14 @@ impl DirectLines {
             if outcome.has_started() && !is_counted {
                 program.count_start(outcome.start_error_us, tally);
             }
+
             match index.and_then(|index| tally.outcomes.get_mut(index)) {
                 Some(known) if certainty(known) < certainty(&outcome) => *known = outcome,
                 Some(_) => {}
                 None => added.push(outcome),
             }
         }
+
         tally.outcomes.extend(added);
         tally.outcomes.sort_by_key(|outcome| outcome.agent);
         tally.unattended = tally.unattended.min(tally.sum(|counts| counts.transit));

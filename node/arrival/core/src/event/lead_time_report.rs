@@ -65,11 +65,13 @@ impl ClassLeadTime {
                 f64::from(*self.hits_milli.get(at)?),
             ))
         };
+
         let next = HIT_GRID_MS.partition_point(|at_ms| f64::from(*at_ms) <= lead_ms);
         let below = next.checked_sub(1).and_then(point).unwrap_or((0.0, 0.0));
         let Some(above) = point(next) else {
             return below.1 / 1_000.0;
         };
+
         let share = ((lead_ms - below.0) / (above.0 - below.0)).clamp(0.0, 1.0);
         (below.1 + (above.1 - below.1) * share) / 1_000.0
     }
@@ -83,6 +85,7 @@ impl ClassLeadTime {
                 .throw_us
                 .max(child.throw_us.saturating_add(hop.long_us));
         }
+
         for (own, at_ms) in self.hits_milli.iter_mut().zip(HIT_GRID_MS) {
             let lead_us = i64::from(at_ms)
                 .saturating_mul(1_000)
@@ -94,6 +97,7 @@ impl ClassLeadTime {
             };
             *own = own.saturating_add((hits * 1_000.0).round() as u32);
         }
+
         self.throw_hits_milli = self.throw_hits_milli.saturating_add(child.throw_hits_milli);
     }
 }

@@ -51,6 +51,7 @@ pub fn miss_cause(
     if error_us.saturating_abs() <= omega_us {
         return None;
     }
+
     Some(match strategy {
         Strategy::Throw | Strategy::AtOnce => MissCause::DelaySpread,
         Strategy::Hold if armed_error_us.is_some_and(|armed| armed > omega_us) => {

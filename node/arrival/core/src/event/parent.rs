@@ -1,5 +1,9 @@
 //! The state machine of a parent in the event tree. A parent is either a sector coordinator, whose
 //! children are clusters, or the orchestrator, whose children are sectors.
+//!
+//! A parent does not schedule. It forwards an event to its children at once, merges their reports,
+//! and sends the sum up the tree when its `ReportSchedule` says so. Between events, it merges the
+//! children's lead-time reports, from which the orchestrator plans T.
 
 mod run;
 
@@ -121,6 +125,7 @@ pub struct ParentMachine {
     params: ArrivalParams,
     children: BTreeMap<Scope, Child>,
     runs: BTreeMap<EventId, EventRun>,
+    /// Recently ended events, so that a repeated message does not start one again.
     ended: VecDeque<EventId>,
     /// Send time of the last lead-time report. `has_updates` records whether a child has reported
     /// since.
@@ -166,11 +171,13 @@ impl ParentMachine {
             self.counters.foreign = self.counters.foreign.saturating_add(1);
             return;
         }
+
         let child = self.children.entry(report.from).or_default();
         let delay_us = now.since_us(report.sent_at) as f64;
         if (-MAX_HOP_US..MAX_HOP_US).contains(&delay_us) {
             child.delays.push(now, delay_us.max(0.0));
         }
+
         child.report = Some((now, report));
         self.has_updates = true;
     }
@@ -183,11 +190,16 @@ impl ParentMachine {
         enrolments: &[Enrolment],
     ) -> Vec<ParentAction> {
         let event = &prepare.event.event;
+
+        // The level above repeats events, so this one may be known already.
         if self.runs.contains_key(&event.id) || self.ended.contains(&event.id) {
             self.counters.repeated = self.counters.repeated.saturating_add(1);
             return self.enrol_late(now, prepare, enrolments);
         }
+
         let prepare_delay_us = now.since_us(prepare.sent_at);
+
+        // In a wave cascade, the first event stops at the coordinators.
         if event.reach == Reach::Sectors && matches!(self.scope, Scope::Sector(_)) {
             self.end(event.id);
             let tally = self.confirm(now, enrolments);
@@ -197,6 +209,7 @@ impl ParentMachine {
                 aggregate,
             )))];
         }
+
         let mut run = EventRun::new(self.scope, prepare, now);
         let mut actions = Vec::new();
         for enrolment in enrolments
@@ -209,6 +222,8 @@ impl ParentMachine {
                 self.child_deadline(prepare, enrolment.child),
             ));
         }
+
+        // Without a run, report at once, so that the level above does not wait for this subtree.
         let refused = self.runs.len() >= MAX_RUNS || now > event.expires();
         if refused || run.children.is_empty() {
             let _span = event.id.span().entered();
@@ -224,12 +239,15 @@ impl ParentMachine {
                 debug!(scope = %self.scope, "event selects no known agent");
             }
             self.counters.refused = self.counters.refused.saturating_add(u64::from(refused));
+
             // An action may come again, when this node's ledger has its agents.
             if refused || !event.is_action() {
                 self.end(event.id);
             }
+
             return vec![run.report(now, DueReport::Summary { revision: 0 }, true)];
         }
+
         self.runs.insert(event.id, run);
         actions
     }
@@ -259,6 +277,7 @@ impl ParentMachine {
                 changed.insert(event);
             }
         }
+
         changed
             .into_iter()
             .flat_map(|event| self.on_change(now, event))
@@ -316,10 +335,13 @@ impl ParentMachine {
         let Some(child) = self.sender_of(&aggregate) else {
             return Vec::new();
         };
+
         // A child that knows none of its agents has a lagging ledger, so this is not its last word.
         if child.will_retry() && aggregate.tally.sum(|counts| counts.enrolled) == 0 {
             return Vec::new();
         }
+
+        // Corrections may arrive out of order.
         if child
             .summary
             .as_ref()
@@ -328,8 +350,11 @@ impl ParentMachine {
             self.counters.repeated = self.counters.repeated.saturating_add(1);
             return Vec::new();
         }
+
         child.progress = None;
         let is_first = child.summary.replace(aggregate).is_none();
+
+        // Only a first summary is a new measurement of the hop's delay.
         let delay_us = prepare_delay_us as f64;
         if is_first
             && (0.0..MAX_HOP_US).contains(&delay_us)
@@ -337,6 +362,7 @@ impl ParentMachine {
         {
             link.delays.push(now, delay_us);
         }
+
         self.on_change(now, event)
     }
 
@@ -347,6 +373,8 @@ impl ParentMachine {
         let Some(child) = self.sender_of(&progress) else {
             return Vec::new();
         };
+
+        // Progress reports have no revision, so the one with more answers is the newer one.
         let order = |report: &AggregatedAck| (report.tally.trinary().answered(), report.sent_at);
         if child.summary.is_some()
             || child
@@ -357,6 +385,7 @@ impl ParentMachine {
             self.counters.repeated = self.counters.repeated.saturating_add(1);
             return Vec::new();
         }
+
         child.progress = Some(progress);
         self.on_change(now, event)
     }
@@ -372,6 +401,7 @@ impl ParentMachine {
             self.counters.foreign = self.counters.foreign.saturating_add(1);
             return None;
         };
+
         if !report.tally.is_consistent() {
             let _span = report.event.span().entered();
             debug!(child = %report.from, "report dropped: its counts are inconsistent");
@@ -397,6 +427,7 @@ impl ParentMachine {
             .flat_map(|id| self.settle(now, id))
             .collect();
         actions.extend(self.runs.values_mut().flat_map(|run| run.resend(now)));
+
         if self.next_report().is_some_and(|due| now >= due) {
             self.last_report = Some(now);
             self.has_updates = false;
@@ -435,9 +466,11 @@ impl ParentMachine {
             let Some((received, report)) = &child.report else {
                 continue;
             };
+
             if now.since_us(*received) <= REPORT_STALE_US {
                 sum.merge_shifted(report, child.delays.hop());
             } else {
+                // The agents of a silent child still count, but none of them is expected on time.
                 for (own, theirs) in sum.classes.iter_mut().zip(&report.classes) {
                     own.agents = own.agents.saturating_add(theirs.agents);
                 }
@@ -502,15 +535,18 @@ impl ParentMachine {
         let Some(run) = self.runs.get_mut(&id) else {
             return Vec::new();
         };
+
         let status = run.status();
         let is_over = run.schedule.is_over(now, &status);
         let mut actions = run.check_minimum(now, &status);
+
         if let Some(report) = run.schedule.admit(now, &status) {
             if matches!(report, DueReport::Summary { revision: 0 }) {
                 run.log_missing_summaries();
             }
             actions.push(run.report(now, report, is_over));
         }
+
         if is_over {
             self.runs.remove(&id);
             self.end(id);

@@ -85,6 +85,7 @@ pub fn plan(
     if agents == 0 {
         return Err(PlanError::NoAgents);
     }
+
     let longest_us = request.longest_us(report);
     let needs_us = match request.strategy {
         Strategy::Hold => request
@@ -102,10 +103,12 @@ pub fn plan(
                 .min(longest_us)
         }
     };
+
     let earliest = now.plus_us(needs_us);
     let target = request.target.unwrap_or(earliest);
     let has_us = target.since_us(now);
     let predicted_hit = request.predicted_hit(report, has_us);
+
     if target < earliest {
         let needs_ms = ceil_ms(needs_us);
         let has_ms = has_us.checked_div(1_000).unwrap_or(0);
@@ -116,6 +119,7 @@ pub fn plan(
             predicted_hit,
         });
     }
+
     Ok(Plan {
         target,
         earliest,
@@ -140,6 +144,7 @@ impl PlanInputs {
                 Strategy::Throw => class.hits(lead_us).min(thrown),
             }
         });
+
         (hits.sum::<f64>() / f64::from(report.agents(self.classes).max(1))).clamp(0.0, 1.0)
     }
 
@@ -159,8 +164,10 @@ impl PlanInputs {
         if self.confidence_ppm >= ALL_AGENTS_PPM {
             return longest_us;
         }
+
         let late = LATE_SHARE * (1.0 - f64::from(self.confidence_ppm) / f64::from(ALL_AGENTS_PPM));
         let wanted = (1.0 - late) * self.predicted_hit(report, longest_us);
+
         let mut short_us = 0_i64;
         let mut enough_us = longest_us;
         while enough_us.saturating_sub(short_us) > 1 {

@@ -127,12 +127,16 @@ impl ReportSchedule {
     /// Returns the report to send now, if any, and records it as sent.
     pub(super) fn admit(&mut self, now: MeshTimeUs, status: &RunStatus) -> Option<DueReport> {
         let has_come = |due: Option<MeshTimeUs>| due.is_some_and(|due| due <= now);
+
+        // The first summary goes out when all agents have answered, or at the deadline. Later ones
+        // are corrections, and need a change.
         let is_summary_due = if self.has_summary() {
             self.change != Change::Nothing
                 && (self.is_over(now, status) || has_come(self.correction_due()))
         } else {
             status.is_complete || status.is_closed || now >= self.deadline
         };
+
         let report = if is_summary_due {
             let revision = self.summaries;
             self.summaries = revision.saturating_add(1);
@@ -144,6 +148,7 @@ impl ReportSchedule {
         } else {
             return None;
         };
+
         self.change = Change::Nothing;
         self.last_sent = now;
         self.sent_enrolled = status.counts.enrolled();

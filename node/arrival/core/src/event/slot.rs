@@ -88,8 +88,10 @@ impl AgentSlot {
         if self.state != SlotState::Received {
             return None;
         }
+
         self.state = SlotState::Armed;
         self.armed = Some(now);
+
         match self.strategy {
             Strategy::Throw if self.effects && now > self.target => None,
             Strategy::Throw => self.release(now > self.target),
@@ -104,12 +106,13 @@ impl AgentSlot {
         if self.state != SlotState::Armed || self.strategy != Strategy::Hold || now < self.target {
             return None;
         }
+
+        // Side effects must never happen late.
         let late = armed > self.target;
-        if late && self.effects || !self.may_release {
-            None
-        } else {
-            self.release(late)
+        if !self.may_release || (late && self.effects) {
+            return None;
         }
+        self.release(late)
     }
 
     /// Cancels the work. Returns `false` if the target time has been reached or the work has

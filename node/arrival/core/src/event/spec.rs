@@ -332,6 +332,7 @@ impl Event {
             let limit = MAX_PAYLOAD_LEN as u64;
             return Err(InvalidEvent::PayloadTooLarge { bytes, limit });
         }
+
         let limits = [
             (
                 "weight",
@@ -365,6 +366,7 @@ impl Event {
                 });
             }
         }
+
         if self.classes.0 == 0 {
             return Err(InvalidEvent::NoClasses);
         }
@@ -378,6 +380,7 @@ impl Event {
                 target: self.target,
             });
         }
+
         if self.is_action() {
             return self.check_action();
         }
@@ -519,6 +522,7 @@ impl SignedEvent {
         operators: &[PublicKey],
     ) -> Result<(), InvalidEvent> {
         self.event.check()?;
+
         let expected = context_digest(context);
         if self.chain != expected {
             return Err(InvalidEvent::ForeignChain {
@@ -526,6 +530,7 @@ impl SignedEvent {
                 expected,
             });
         }
+
         let operator = self.authority();
         if !operators.contains(&operator) {
             return Err(InvalidEvent::NotAnOperator(operator));
@@ -533,6 +538,7 @@ impl SignedEvent {
         if let Some(session) = &self.session {
             session.check(context, &self.event)?;
         }
+
         let hash = signing_hash(Domain::Event, context, &codec::encode(&self.event));
         if keys::verify(&self.event.origin, hash.as_bytes(), &self.signature) {
             Ok(())

@@ -271,6 +271,8 @@ impl<H: Environment> HostedAgents<H> {
         loop {
             let item_us = self.due.next_us();
             let release_us = self.releases.next_us();
+
+            // Handle releases and other items in the order of their times.
             if accounts
                 && release_us.is_some_and(|release| item_us.is_none_or(|item| release < item))
             {
@@ -280,6 +282,7 @@ impl<H: Environment> HostedAgents<H> {
                 actions.extend(self.on_release_due(at_us, key));
                 continue;
             }
+
             let Some(item) = self.due.pop_due(now_us) else {
                 break;
             };
@@ -328,15 +331,14 @@ impl<H: Environment> HostedAgents<H> {
                 Item::Expire { event } => self.expire(now_us, event),
             }
         }
-        let host = self.host;
-        let reply = |(cluster, answers)| {
-            HostedAction::Reply(HostReply {
+
+        for (cluster, answers) in answers {
+            actions.push(HostedAction::Reply(HostReply {
                 cluster,
-                host,
+                host: self.host,
                 answers,
-            })
-        };
-        actions.extend(answers.into_iter().map(reply));
+            }));
+        }
         actions
     }
 
@@ -412,6 +414,7 @@ impl<H: Environment> HostedAgents<H> {
             bump(&mut self.counters.overflow);
             return;
         }
+
         let staged = Staged {
             at_us: now_us,
             target: event.target,
@@ -424,6 +427,7 @@ impl<H: Environment> HostedAgents<H> {
             classes: event.classes,
             is_unsupported: false,
         };
+
         self.staged.insert(event.id, staged);
         self.plan(
             self.clock.wall_at(staged.forget_at),
@@ -449,6 +453,7 @@ impl<H: Environment> HostedAgents<H> {
         if self.is_for_program(key) {
             return self.prepare_program(now_us, key, prepare.cluster);
         }
+
         let hold_us = self.hold_us(prepare.event, entry.agent, entry.target);
         let Some(hosted) = self.agents.get_mut(&entry.agent) else {
             return bump(&mut self.counters.foreign);
@@ -456,6 +461,7 @@ impl<H: Environment> HostedAgents<H> {
         let Some(delay_us) = hosted.agent_env.forward_us(now_us) else {
             return;
         };
+
         let step = Step::Prepare {
             key,
             cluster: prepare.cluster,
@@ -620,6 +626,7 @@ impl<H: Environment> HostedAgents<H> {
         let Some(hosted) = self.agents.get_mut(&agent) else {
             return;
         };
+
         let answered = hosted.read(now_us, self.clock);
         // Like all of the agent's timestamps, the duration is measured on the agent's clock.
         let work_us = if work {
@@ -627,6 +634,8 @@ impl<H: Environment> HostedAgents<H> {
         } else {
             None
         };
+
+        // The cluster lead uses this report to check its own clock.
         let mesh_now = self
             .clock
             .offset_us
@@ -639,6 +648,7 @@ impl<H: Environment> HostedAgents<H> {
             .host_clock(now_us)
             .map(ClockReport::TimeService)
             .or(by_mesh_time);
+
         let body = AnswerBody::Probe {
             seq,
             received,

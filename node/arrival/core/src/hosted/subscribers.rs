@@ -117,11 +117,13 @@ impl Subscribers {
         if now.mesh >= event.expires() {
             return;
         }
+
         let delivery = self
             .deliveries
             .entry(event.id)
             .or_insert_with(|| Delivery::new(event));
         let is_new = delivery.enrol(now.mesh, agent);
+
         let until_go_us = event.target.minus_us(GO_AHEAD_US).since_us(now.mesh);
         // The node's previous process may have told the program to go.
         if is_new

@@ -56,6 +56,7 @@ pub(super) fn log_misses(model: &ClusterModel, now: MeshTimeUs, run: &EventRun) 
     if !tracing::enabled!(tracing::Level::DEBUG) {
         return;
     }
+
     let event = &run.signed.event;
     let _span = event.id.span().entered();
     let window_us = model.params.omega_us;
@@ -68,6 +69,7 @@ pub(super) fn log_misses(model: &ClusterModel, now: MeshTimeUs, run: &EventRun) 
         if primary.has_started() && (is_in_window || event.strategy == Strategy::AtOnce) {
             continue;
         }
+
         let reason = if !primary.has_started() {
             match missed(model, now, run, *agent, dispatch).miss {
                 Some(miss) if miss.reason == MissReason::Cancelled => continue,
@@ -84,6 +86,7 @@ pub(super) fn log_misses(model: &ClusterModel, now: MeshTimeUs, run: &EventRun) 
         } else {
             times.why_outside_window(event.strategy).to_owned()
         };
+
         let standby = dispatch.standby.as_ref();
         debug!(
             %agent,
@@ -122,6 +125,7 @@ fn missed(
         (None, _) if is_down => Miss::new(MissReason::NoAnswer, "it appears to be offline"),
         (None, _) => MissReason::NoAnswer.into(),
     };
+
     AgentOutcome {
         agent,
         stage,
@@ -138,6 +142,7 @@ fn timing(
     agent: AgentId,
     party: &AgentProgress,
 ) -> Timing {
+    // An attached agent uses its host's mesh time, so its timestamps need no conversion.
     if run
         .agents
         .get(&agent)
@@ -150,12 +155,14 @@ fn timing(
             clock_bound_us: party.clock_bound_us.map(f64::from),
         };
     }
+
     let Some((clock, sent_at)) = model.clock_of(agent, now).zip(party.sent_at) else {
         return Timing::default();
     };
     let released = party
         .released
         .map(|(claimed, heard)| bracketed(&clock, sent_at, claimed, heard));
+
     Timing {
         armed_us: party
             .armed
@@ -191,6 +198,8 @@ fn count_slot(
     tally.work_predicted = tally
         .work_predicted
         .saturating_add(u32::from(dispatch.was_work_predicted));
+
+    // From here on, the primary and its standby compete for the slot.
     let primary = (
         slot,
         &dispatch.primary,
@@ -207,6 +216,7 @@ fn count_slot(
     if parties().any(|(.., timing)| timing.armed_us.is_some_and(|armed_us| armed_us <= 0)) {
         counts.armed_by_target = counts.armed_by_target.saturating_add(1);
     }
+
     if dispatch.is_conflict() {
         counts.conflict = counts.conflict.saturating_add(1);
         if tally.conflicts.len() < MAX_CONFLICTS {
@@ -214,6 +224,7 @@ fn count_slot(
         }
         return None;
     }
+
     let started = || parties().filter(|(_, party, _)| party.has_started());
     let Some((agent, party, timing)) = started().min_by_key(|(.., timing)| timing.released_us)
     else {
@@ -223,6 +234,7 @@ fn count_slot(
             .saturating_add(u32::from(run.is_unattended(now, dispatch)));
         return None;
     };
+
     counts.released = counts.released.saturating_add(1);
     counts.late = counts.late.saturating_add(u32::from(
         timing.armed_us.is_some_and(|armed_us| armed_us > 0),
@@ -233,6 +245,7 @@ fn count_slot(
     tally.duplicates = tally
         .duplicates
         .saturating_add(u32::from(started().count() > 1));
+
     if let Some(error_us) = timing.released_us {
         tally.errors.record(error_us);
         tally.note_slowest(Slowest { agent, error_us });
@@ -246,6 +259,7 @@ fn count_slot(
             timing.clock_bound_us.unwrap_or(f64::INFINITY),
         );
     }
+
     Some(AgentOutcome {
         agent: slot,
         stage: party.stage,
@@ -277,12 +291,14 @@ pub(super) fn confirm(model: &ClusterModel, now: MeshTimeUs, prepare: &Prepare) 
     let event = &prepare.event.event;
     let mut enrolled = [0_u32; 6];
     let mut confirmed = [0_u32; 6];
+
     let tails = model.tail_readings();
     for (id, member) in &model.members {
         let link = &member.link;
         if !event.selects(*id, link.class, link.capabilities, model.cluster) {
             continue;
         }
+
         let view = model.view(member, now, &tails);
         let has_clock = view.clock.is_some() || link.is_attached();
         let is_ready = has_clock && !view.down && !model.frozen.contains(id);
@@ -292,6 +308,7 @@ pub(super) fn confirm(model: &ClusterModel, now: MeshTimeUs, prepare: &Prepare) 
             }
         }
     }
+
     let tally = Tally::confirmed(&enrolled, &confirmed);
     AggregatedAck::confirming(
         event.id,

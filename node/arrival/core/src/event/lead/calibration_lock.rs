@@ -80,6 +80,7 @@ impl CalibrationLock {
         self.reports.retain(|agent, (_, last)| {
             members.contains_key(agent) && now.since_us(*last) < MEMORY_US
         });
+
         let suspects = self
             .reports
             .values()
@@ -92,6 +93,7 @@ impl CalibrationLock {
         } else {
             0
         };
+
         if locked == self.locked {
             return false;
         }
@@ -116,9 +118,11 @@ pub(super) fn is_false_report(
     if dispatch.primary.armed.is_some() || work_us as f64 <= dispatch.start_us {
         return false;
     }
+
     let (Some(clock), Some(sent_at)) = (clock.estimate(now), dispatch.primary.sent_at) else {
         return false;
     };
+
     let earliest_start = dispatch.primary.start.max(clock.to_local(sent_at));
     let elapsed_us = clock.to_local(now).since_us(earliest_start);
     work_us

@@ -145,6 +145,8 @@ impl SlotDispatch {
         let primary = &mut self.primary;
         let standby = self.standby.as_mut().filter(|s| s.party.is_awaited())?;
         let order = |agent, right| Some(RightCommand { agent, slot, right });
+
+        // Once the primary has served the slot, the standby is no longer needed.
         let served = primary.has_started()
             || primary.miss.is_some()
             || primary.holds() && !primary.dismissed;
@@ -152,15 +154,19 @@ impl SlotDispatch {
             standby.party.dismissed = true;
             return order(standby.agent, SlotRight::GiveUp);
         }
+
         if !effects || served || standby.granted {
             return None;
         }
+
         // The standby may release only if the primary cannot: either the primary has given up, or
         // it was never sent a prepare message.
         if primary.ended || primary.sent_at.is_none() {
             standby.granted = true;
             return order(standby.agent, SlotRight::Grant);
         }
+
+        // The standby is ready first, so ask the primary to give up its right to release.
         if standby.party.holds() && !primary.dismissed {
             primary.dismissed = true;
             return order(slot, SlotRight::GiveUp);

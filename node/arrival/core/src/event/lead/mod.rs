@@ -157,12 +157,14 @@ pub struct AgentView {
 /// messages.
 #[derive(Debug)]
 pub struct LeadMachine {
+    /// The node that is this cluster lead's time source.
     anchor: NodeId,
     model: ClusterModel,
     prober: Prober,
     own_clock: OwnClock,
     reporter: Reporter,
     runs: BTreeMap<EventId, EventRun>,
+    /// Recently ended events, so that a repeated message does not start one again.
     ended: VecDeque<EventId>,
     budget: HedgeBudget,
     /// Last time an event or an initial measurement was in progress.
@@ -198,6 +200,7 @@ impl LeadMachine {
             .take(MAX_AGENTS)
             .map(|a| (a.agent, *a))
             .collect();
+
         let over = agents.len().saturating_sub(MAX_AGENTS) as u64;
         self.counters.overflow = self.counters.overflow.saturating_add(over);
         self.model.replace_agents(now, wanted);
@@ -240,6 +243,8 @@ impl LeadMachine {
     /// schedules each agent's prepare message.
     pub fn on_prepare(&mut self, now: MeshTimeUs, prepare: &Prepare) -> Vec<LeadAction> {
         let event = &prepare.event.event;
+
+        // The coordinator repeats events, so this one may be known already.
         if self.runs.contains_key(&event.id) || self.ended.contains(&event.id) {
             LeadCounters::bump(&mut self.counters.repeated);
             return match self.runs.get_mut(&event.id) {
@@ -247,6 +252,8 @@ impl LeadMachine {
                 _ => Vec::new(),
             };
         }
+
+        // In a wave cascade, the first events stop above the agents.
         if event.reach != Reach::Agents {
             self.end(event.id);
             let confirmation = aggregating::confirm(&self.model, now, prepare);
@@ -254,10 +261,13 @@ impl LeadMachine {
                 confirmation,
             )))];
         }
+
         self.mark_busy(now);
         let refused = self.runs.len() >= MAX_RUNS || now > event.expires();
         let target = self.own_clock.own_target(event.target);
         let mut run = EventRun::enrol(now, prepare, target, &mut self.model, &mut self.counters);
+
+        // Report at once, so that the coordinator does not wait for this cluster.
         if refused || run.agents.is_empty() {
             let _span = event.id.span().entered();
 
@@ -273,16 +283,19 @@ impl LeadMachine {
             } else {
                 debug!(cluster = %self.model.cluster, "event selects no known agent");
             }
+
             // An action may come again, when this node's ledger has its agents.
             if refused || !event.is_action() {
                 self.end(event.id);
             }
+
             let tally = aggregating::tally(&self.model, now, &run);
             let summary =
                 run.schedule
                     .message(now, DueReport::Summary { revision: 0 }, true, tally);
             return vec![LeadAction::ToParent(summary)];
         }
+
         let mut actions = run.start(now, &self.model, &mut self.budget);
         self.runs.insert(event.id, run);
         actions.extend(self.dispatch_due(now));
@@ -307,56 +320,17 @@ impl LeadMachine {
                 LeadCounters::bump(&mut self.counters.foreign);
                 continue;
             }
+
             if let Some(member) = self.model.members.get_mut(&answer.agent) {
                 let is_unmeasured = member.is_unmeasured();
                 member.probes.on_answer(now, is_unmeasured);
             }
-            let event = match answer.body {
-                AnswerBody::Probe {
-                    seq,
-                    received,
-                    answered,
-                    work_us,
-                    host_clock,
-                    waited_us,
-                } => {
-                    if waited_us > probing::MAX_WAITED_US {
-                        LeadCounters::bump(&mut self.counters.absurd);
-                        continue;
-                    }
-                    if let Some(t1) = self.prober.sent_at(seq) {
-                        let t4 = now.minus_us(i64::from(waited_us));
-                        let exchange = Exchange {
-                            t1,
-                            t2: received,
-                            t3: answered,
-                            t4,
-                        };
-                        if self.model.learn_from_probe(
-                            answer.agent,
-                            self.anchor,
-                            exchange,
-                            work_us,
-                            &mut self.counters,
-                        ) {
-                            self.reporter.invalidate();
-                        }
-                    } else {
-                        LeadCounters::bump(&mut self.counters.unknown);
-                    }
-                    if let Some(member) = self.model.members.get_mut(&answer.agent) {
-                        member.on_host_clock(now, host_clock);
-                    }
-                    continue;
-                }
-                AnswerBody::Armed { event, .. }
-                | AnswerBody::Released { event, .. }
-                | AnswerBody::Conflict { event, .. }
-                | AnswerBody::Received { event }
-                | AnswerBody::Finished { event }
-                | AnswerBody::Missed { event, .. }
-                | AnswerBody::GaveUp { event } => event,
+
+            let Some(event) = answer.body.event() else {
+                self.on_probe_answer(now, answer);
+                continue;
             };
+
             self.reporter.invalidate();
             let outcome = match self.runs.get_mut(&event) {
                 Some(run) => run.on_answer(now, answer, &mut self.model, &mut self.counters),
@@ -372,12 +346,59 @@ impl LeadMachine {
             }
             touched.insert(event);
         }
+
+        // Settle each event once for the whole batch, so that it causes at most one report.
         actions.extend(
             touched
                 .into_iter()
                 .filter_map(|event| self.settle(now, event)),
         );
         actions
+    }
+
+    /// Learns an agent's clock offset and latency from its answer to a probe.
+    fn on_probe_answer(&mut self, now: MeshTimeUs, answer: &AgentAnswer) {
+        let AnswerBody::Probe {
+            seq,
+            received,
+            answered,
+            work_us,
+            host_clock,
+            waited_us,
+        } = answer.body
+        else {
+            return;
+        };
+        if waited_us > probing::MAX_WAITED_US {
+            LeadCounters::bump(&mut self.counters.absurd);
+            return;
+        }
+
+        if let Some(t1) = self.prober.sent_at(seq) {
+            // The time that the answer waited on its host is not network delay.
+            let t4 = now.minus_us(i64::from(waited_us));
+            let exchange = Exchange {
+                t1,
+                t2: received,
+                t3: answered,
+                t4,
+            };
+            if self.model.learn_from_probe(
+                answer.agent,
+                self.anchor,
+                exchange,
+                work_us,
+                &mut self.counters,
+            ) {
+                self.reporter.invalidate();
+            }
+        } else {
+            LeadCounters::bump(&mut self.counters.unknown);
+        }
+
+        if let Some(member) = self.model.members.get_mut(&answer.agent) {
+            member.on_host_clock(now, host_clock);
+        }
     }
 
     /// Returns the messages that are due: prepare messages, probes, summaries and the lead-time
@@ -392,14 +413,18 @@ impl LeadMachine {
         {
             self.reporter.invalidate();
         }
+
         let mut actions = self.dispatch_due(now);
         for run in self.runs.values_mut() {
             actions.extend(run.resend_due(now, self.model.cluster));
         }
+
         let is_idle = self.is_idle(now);
         actions.extend(self.prober.probe_due(now, &mut self.model, is_idle));
+
         let ids: Vec<EventId> = self.runs.keys().copied().collect();
         actions.extend(ids.into_iter().filter_map(|id| self.settle(now, id)));
+
         if now >= self.reporter.due() {
             // A change in an agent's network path triggers a probe burst but does not count as
             // activity. With 30 agents, some path is always changing, so the cluster would never
@@ -408,6 +433,7 @@ impl LeadMachine {
             if !self.runs.is_empty() || self.model.members.values().any(measures) {
                 self.busy_at = now;
             }
+
             let report = self.reporter.report(now, self.busy_at, &self.model);
             actions.push(LeadAction::ToParent(UpMessage::LeadTimes(Box::new(report))));
         }
@@ -488,6 +514,7 @@ impl LeadMachine {
             .map(|(id, run)| (std::cmp::Reverse(run.signed.event.priority), *id))
             .collect();
         order.sort_unstable();
+
         let mut actions = Vec::new();
         for (_, id) in order {
             let Some(run) = self.runs.get_mut(&id) else {
@@ -525,6 +552,7 @@ impl LeadMachine {
             AnswerFault::Impossible { .. } => &mut self.counters.impossible,
         };
         LeadCounters::bump(counter);
+
         // The agent is not at fault if this cluster lead has already forgotten the event.
         if let Some(member) = self.model.members.get_mut(&agent)
             && !matches!(fault, AnswerFault::UnknownEvent { .. })
@@ -539,6 +567,7 @@ impl LeadMachine {
         let status = run.status(now);
         let is_over = run.schedule.is_over(now, &status);
         let report = run.schedule.admit(now, &status);
+
         let run = self.runs.get(&id)?;
         let is_final = is_over || status.is_complete && !run.has_open_programs();
         let message = report.map(|report| {
@@ -549,6 +578,7 @@ impl LeadMachine {
                 aggregating::tally(&self.model, now, run),
             )
         });
+
         if is_over && let Some(run) = self.runs.remove(&id) {
             aggregating::log_misses(&self.model, now, &run);
             self.reporter.invalidate();
@@ -558,6 +588,7 @@ impl LeadMachine {
             self.model.decay();
             self.end(id);
         }
+
         message.map(LeadAction::ToParent)
     }
 

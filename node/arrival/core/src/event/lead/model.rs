@@ -126,6 +126,7 @@ impl ClusterSnapshot {
         effects: bool,
     ) -> Option<HedgePlan> {
         let reading = self.readings.get(&agent)?;
+
         let others = || {
             self.standbys
                 .get(class_index(class))
@@ -133,10 +134,14 @@ impl ClusterSnapshot {
                 .flatten()
                 .filter(|s| s.agent != agent)
         };
+
         // Prefer a different failure domain.
         let standby = others()
             .find(|s| s.host != host)
             .or_else(|| others().next())?;
+
+        // The handover takes two round trips: the standby reports ARMED and the primary is told to
+        // give up, then the primary confirms and the standby gets the grant.
         let way_us = reading.summary.way_us;
         let round_us = ARMED_ROUND_US as f64;
         let handover_us = if effects {
@@ -144,6 +149,7 @@ impl ClusterSnapshot {
         } else {
             0.0
         };
+
         Some(hedge_plan(&HedgeInputs {
             start_us: reading.start_us,
             work_us: reading.work_us,
@@ -265,6 +271,7 @@ impl ClusterModel {
             member
                 .delay
                 .summary(clock.as_ref(), &ClassPrior::of(member.link.class), kappa);
+
         let index = class_index(member.link.class);
         let work = |p| match tails.works.get(index) {
             Some(tail) => member.delay.start_us(&summary, tail, p),
@@ -275,6 +282,7 @@ impl ClusterModel {
             None => summary.median_us,
         };
         let start_us = work(self.params.lead_probability(hedged));
+
         AgentTimings {
             clock,
             summary,
@@ -299,8 +307,10 @@ impl ClusterModel {
             readings: BTreeMap::new(),
             standbys: Default::default(),
         };
+
         for (id, member) in &self.members {
             let reading = self.reading(member, now, kappa, hedged, &survey.tails);
+
             let able = reading.clock.is_some()
                 && reading.summary.warm
                 && !member.is_down()
@@ -318,8 +328,11 @@ impl ClusterModel {
                     list.push(standby);
                 }
             }
+
             survey.readings.insert(*id, reading);
         }
+
+        // Put the fastest standby of each class first.
         for list in &mut survey.standbys {
             list.sort_by(|a, b| {
                 a.standby_us
@@ -342,6 +355,7 @@ impl ClusterModel {
         let mut report = LeadTimeReport::empty(Scope::Cluster(self.cluster), now);
         report.locked = self.lock.locked();
         let survey = self.survey(now, 1.0, self.params.hedge, |_| true);
+
         for (id, member) in &self.members {
             let index = class_index(member.link.class);
             let (Some(needs), Some(tail)) = (
@@ -355,16 +369,20 @@ impl ClusterModel {
             };
             let summary = reading.summary;
             let down = member.is_down();
+
             needs.agents = needs.agents.saturating_add(1);
             let is_machine = ClassSet::MACHINES.contains(member.link.class);
             report.warm = report
                 .warm
                 .saturating_add(u32::from(is_machine && !down && summary.warm));
             report.down = report.down.saturating_add(u32::from(is_machine && down));
+
             if down || self.frozen.contains(id) {
                 continue;
             }
             let Some(clock) = reading.clock else { continue };
+
+            // The lead time that this agent needs with each strategy.
             let link = &member.link;
             let hedge = if link.is_attached() {
                 None
@@ -375,6 +393,9 @@ impl ClusterModel {
             needs.hold_us = needs.hold_us.max(round_us(lead_us).saturating_add(TICK_US));
             let throw_us = round_us(summary.median_us).saturating_add(TICK_US);
             needs.throw_us = needs.throw_us.max(throw_us);
+
+            // The probability that it is on time, for each lead time of the grid. It must be armed,
+            // itself or through its standby, and its clock must be within the window.
             let omega = self.params.omega_us as f64;
             let in_window = within_probability(clock.sigma_us, omega);
             let mut alone = 0.0;
@@ -391,6 +412,8 @@ impl ClusterModel {
                 let hit = in_window * (alone + (1.0 - alone) * saved);
                 *slot = slot.saturating_add((hit * 1_000.0).round() as u32);
             }
+
+            // Without hold, the jitter of the latency adds to the clock error.
             let deviation = (summary.spread_us / NORMAL_Q90).hypot(clock.sigma_us);
             let thrown = within_probability(deviation, omega);
             needs.throw_hits_milli = needs
@@ -423,11 +446,14 @@ impl ClusterModel {
             LeadCounters::bump(&mut counters.unknown);
             return false;
         };
+
+        // Normalise against the estimate from before this sample.
         let prior = ClassPrior::of(member.link.class);
         let before = member
             .clock
             .estimate(now)
             .map(|c| member.delay.summary(Some(&c), &prior, 1.0));
+
         if member.clock.record(anchor, exchange).is_err() {
             LeadCounters::bump(&mut counters.absurd);
             return false;
@@ -437,9 +463,11 @@ impl ClusterModel {
         };
         member.delay.record_delay(t1, received, Some(&clock));
         member.answers = member.answers.saturating_add(1);
+
         if self.lock.holds(agent) {
             return false;
         }
+
         if let Some(work_us) = work_us.filter(|w| i64::from(*w) <= answered.since_us(received)) {
             let work_us = f64::from(work_us);
             if let (Some(before), Some(works)) = (
@@ -450,12 +478,14 @@ impl ClusterModel {
             }
             member.delay.record_work(work_us, 1.0);
         }
+
         let sample = member.delay.paired_sample_us(&clock, member.answers);
         if let (Some(before), Some(d)) = (before.filter(|b| b.warm), sample)
             && let Some(tail) = self.tails.get_mut(class_index(member.link.class))
         {
             tail.record((d - before.median_us) / before.spread_us);
         }
+
         if !member.probes.is_in_burst() && member.delay.detect_change(&clock) {
             member.probes.on_path_change(now);
         }
@@ -480,21 +510,27 @@ impl ClusterModel {
         let Some(sent_at) = dispatch.primary.sent_at else {
             return;
         };
+
         let clock = member.clock.estimate(now);
         member.delay.record_delay(sent_at, received, clock.as_ref());
         let work_us = work_us as f64;
         member.delay.record_work(work_us, kappa);
         member.delay.learn(work_us > dispatch.start_us, p);
+
+        // The rest compares the sample with the prediction, which says little while the agent still
+        // has the prior of its class.
         if !dispatch.summary.warm {
             return;
         }
         let Some(clock) = clock else { return };
+
         let way_us = clock.to_mesh(received).since_us(sent_at) as f64;
         let predicted_way_us = dispatch.summary.median_us - dispatch.summary.work_us;
         dispatch.matched_prediction =
             Some((way_us - predicted_way_us).abs() <= PREDICTED_WITHIN_US);
         dispatch.was_work_predicted =
             (work_us - dispatch.summary.work_us).abs() <= PREDICTED_WITHIN_US;
+
         let summary = &dispatch.summary;
         let index = class_index(dispatch.class);
         if let (Some(delays), Some(works)) =

@@ -100,10 +100,12 @@ fn estimate_own_error(now: MeshTimeUs, model: &ClusterModel) -> ParentClockCheck
             *error_us = member.clock.parent_error_by_mesh_time_us(now);
         }
     }
+
     let check = check_parent_clock(&samples);
     if check.alarm && with_service.len() > errors_us.len() / 2 {
         return check;
     }
+
     ParentClockCheck {
         alarm: false,
         error_us: median_parent_error_us(errors_us.into_values()),

@@ -116,6 +116,7 @@ impl ProbeTimer {
         let catches_up = !burst && is_unmeasured;
         let work = catches_up || burst && self.burst_left.checked_rem(WORK_EVERY) == Some(0);
         self.burst_left = self.burst_left.saturating_sub(1);
+
         let (earliest_us, grid_us) = match (burst, catches_up) {
             (true, _) => (BURST_PERIOD_US, BURST_GRID_US),
             (false, true) if self.unanswered_probes < CATCH_UP_UNANSWERED => {
@@ -125,6 +126,7 @@ impl ProbeTimer {
             // Pick the tick nearest to one period from now.
             (false, false) => (period_us / 2, period_us),
         };
+
         self.unanswered_probes = self.unanswered_probes.saturating_add(u8::from(!burst));
         // Schedule from `now`, so that a stalled caller does not cause a burst of overdue probes.
         self.next_probe = on_grid(now.plus_us(earliest_us), grid_us, sector);
@@ -150,6 +152,7 @@ impl Prober {
     ) -> Vec<LeadAction> {
         let period_us = if is_idle { IDLE_PERIOD_US } else { PERIOD_US };
         let mut batches: BTreeMap<(bool, NodeId), Vec<AgentId>> = BTreeMap::new();
+
         for (id, member) in model
             .members
             .iter_mut()
@@ -167,6 +170,7 @@ impl Prober {
         if batches.is_empty() {
             return Vec::new();
         }
+
         let seq = self.open(now);
         let mut actions = Vec::new();
         for ((work, host), agents) in batches {

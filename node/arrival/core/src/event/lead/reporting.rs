@@ -65,15 +65,18 @@ impl Reporter {
             BUSY_US..IDLE_AFTER_US => REPORT_CALM_PERIOD_US,
             IDLE_AFTER_US.. => IDLE_PERIOD_US,
         };
+
         // Reports and probes are aligned across a sector, so a node can wake once and send one
         // message for all its clusters.
         self.next_report = on_grid(now.plus_us(1), period_us, model.cluster.sector);
+
         let kept = self
             .cached
             .take()
             .filter(|(at, _)| (0..REPORT_KEPT_US).contains(&now.since_us(*at)));
         let (at, report) = kept.unwrap_or_else(|| (now, model.lead_time_report(now)));
         self.cached = Some((at, report.clone()));
+
         LeadTimeReport {
             sent_at: now,
             ..report

@@ -121,6 +121,7 @@ impl EventRun {
                 .values()
                 .all(|d| is(d) || self.is_unattended(now, d))
         };
+
         let counts = TrinaryCounts {
             ready: count(|d| d.is_over() && !d.is_conflict()),
             conflict: count(SlotDispatch::is_conflict),
@@ -192,6 +193,7 @@ impl EventRun {
         let selects = |id: AgentId, member: &Member| {
             event.selects(id, member.link.class, member.link.capabilities, cluster)
         };
+
         // An action for attached agents is repeated after a failover. The new cluster lead cannot
         // know which primaries its predecessor dispatched, so a standby could duplicate their side
         // effects.
@@ -203,12 +205,14 @@ impl EventRun {
         let hedged = model.params.hedge
             && event.strategy == Strategy::Hold
             && !(may_be_repeated && event.effects);
+
         let minimum_lead_us = if event.minimum > 0 {
             MINIMUM_LEAD_US
         } else {
             0
         };
         let margin_us = model.params.hold_margin_us.saturating_add(minimum_lead_us);
+
         let mut survey = model.survey(now, kappa, hedged, |m| selects(m.link.agent, m));
         for (id, reading) in survey.readings.iter_mut().filter(|(_, r)| r.summary.warm) {
             if let Some(member) = model.members.get_mut(id) {
@@ -217,12 +221,14 @@ impl EventRun {
                 reading.start_us = member.growth.grant(reading.start_us / kappa) * kappa;
             }
         }
+
         let mut run = Self::new(Scope::Cluster(cluster), prepare, target, now);
         let mut unmeasured = 0_u64;
         for (id, member) in model.members.iter().filter(|(id, m)| selects(**id, m)) {
             let Some(reading) = survey.readings.get(id) else {
                 continue;
             };
+
             // A program may have got the action another way, so only its host can say that a freeze
             // stopped it.
             let withheld = if event.is_action() && member.link.is_attached() {
@@ -235,6 +241,9 @@ impl EventRun {
             unmeasured = unmeasured.saturating_add(u64::from(
                 reading.clock.is_none() && !member.link.is_attached(),
             ));
+
+            // Excluded agents get no message. Attached agents get theirs in `start`, because they
+            // need no schedule.
             if withheld.is_some() {
                 continue;
             }
@@ -242,6 +251,8 @@ impl EventRun {
             if member.link.is_attached() {
                 continue;
             }
+
+            // Do not wait for a hedge timer if the primary is known to be unable to answer.
             if hedged && (reading.clock.is_none() || member.is_down()) {
                 let _span = event.id.span().entered();
                 debug!(
@@ -253,12 +264,15 @@ impl EventRun {
                 run.substitute(now, *id);
                 continue;
             }
+
             let hedged_start_us = run.plan_hedge(now, &survey, &member.link);
             if reading.clock.is_none() {
                 let _span = event.id.span().entered();
                 debug!(agent = %id, "agent skipped: its clock offset is unknown");
                 continue;
             }
+
+            // Round the send time down, so that one message serves many agents of a host.
             let lead_time = match event.strategy {
                 Strategy::Hold => {
                     let start_us = hedged_start_us.unwrap_or(reading.start_us);
@@ -266,12 +280,13 @@ impl EventRun {
                 }
                 Strategy::Throw | Strategy::AtOnce => LeadTime::of_throw(reading),
             };
-            let slot = floor(run.target.minus_us(lead_time.send_us), BUCKET_US);
+            let send_at = floor(run.target.minus_us(lead_time.send_us), BUCKET_US);
             run.queue
-                .entry((slot, member.link.host))
+                .entry((send_at, member.link.host))
                 .or_default()
                 .push((*id, lead_time.start_us));
         }
+
         counters.unmeasured = counters.unmeasured.saturating_add(unmeasured);
         run
     }
@@ -290,6 +305,7 @@ impl EventRun {
             self.target.minus_us(round_us(plan.ahead_us)),
             HEDGE_BUCKET_US,
         );
+
         // Skip the hedge if the timer would fire before the agent can normally answer. The standby
         // would almost certainly be wasted.
         let usual_us = round_us(reading.summary.median_us + reading.summary.way_us);
@@ -310,6 +326,7 @@ impl EventRun {
         if !self.hedges.is_empty() {
             budget.open_run(self.agents.len(), model.params.hedge_budget_ppm);
         }
+
         let mut actions: Vec<LeadAction> =
             self.hosts.iter().map(|host| self.stage(*host)).collect();
         for host in self.open_hosts().into_keys() {
@@ -327,6 +344,7 @@ impl EventRun {
         self.queue.clear();
         self.hedges.clear();
         self.cancelled = true;
+
         for dispatch in self
             .agents
             .values_mut()
@@ -334,12 +352,15 @@ impl EventRun {
         {
             dispatch.withheld.get_or_insert(MissReason::Cancelled);
         }
+
         let event = self.signed.event.id;
-        let cancel = |host: &NodeId| LeadAction::ToHost {
-            host: *host,
-            message: HostMessage::Cancel { cluster, event },
-        };
-        self.hosts.iter().map(cancel).collect()
+        self.hosts
+            .iter()
+            .map(|&host| LeadAction::ToHost {
+                host,
+                message: HostMessage::Cancel { cluster, event },
+            })
+            .collect()
     }
 
     /// Returns whether a prepare message or a standby is due.
@@ -362,6 +383,9 @@ impl EventRun {
                 let (Some(clock), Some(dispatch)) = (clock, self.agents.get_mut(&agent)) else {
                     continue;
                 };
+
+                // The agent gets both times on its own clock, so it needs no estimate of its
+                // offset.
                 let target = clock.to_local(self.target);
                 let start = target.minus_us(start_us);
                 dispatch.primary = AgentProgress {
@@ -370,6 +394,7 @@ impl EventRun {
                     start,
                     ..AgentProgress::default()
                 };
+
                 let entry = PrepareEntry {
                     agent,
                     slot: agent,
@@ -379,6 +404,7 @@ impl EventRun {
                 by_host.entry(host).or_default().push(entry);
             }
         }
+
         self.prepares(now, model.cluster, by_host)
     }
 
@@ -438,15 +464,19 @@ impl EventRun {
         let event = &self.signed.event;
         let target = LocalTimeUs(event.target.0);
         let mut entries = Vec::new();
+
         for (agent, dispatch) in &mut self.agents {
             if dispatch.host != host || !dispatch.is_open_program() || dispatch.withheld.is_some() {
                 continue;
             }
+
             if dispatch.primary.sent_at.is_some() {
                 dispatch.resends = dispatch.resends.saturating_add(1);
             }
             dispatch.primary.sent_at.get_or_insert(now);
             dispatch.primary.target = target;
+
+            // The host decides when a program prepares, so the entry has no start time.
             entries.push(PrepareEntry {
                 agent: *agent,
                 slot: *agent,
@@ -457,6 +487,7 @@ impl EventRun {
         if entries.is_empty() {
             return None;
         }
+
         self.hosts.insert(host);
         let prepare = HostPrepare {
             cluster,
@@ -476,6 +507,7 @@ impl EventRun {
         let is_enrolling =
             !self.cancelled && now < self.target.min(self.received.plus_us(LATE_ENROLMENT_US));
         let mut hosts = BTreeSet::new();
+
         for (agent, member) in model
             .members
             .iter()
@@ -493,6 +525,7 @@ impl EventRun {
                 hosts.insert(link.host);
             }
         }
+
         let mut actions = Vec::new();
         for host in hosts {
             self.schedule.note_change();
@@ -517,6 +550,7 @@ impl EventRun {
             {
                 continue;
             }
+
             if self.cancelled {
                 actions.push(LeadAction::ToHost {
                     host,
@@ -560,6 +594,7 @@ impl EventRun {
         if served || model.frozen.contains(&slot) || dispatch.primary.miss.is_some() {
             return None;
         }
+
         let _span = self.signed.event.id.span().entered();
         let Some((agent, host)) = self.choose_standby(now, slot, model) else {
             debug!(agent = %slot, "agent is not ready, and no standby is available");
@@ -571,6 +606,7 @@ impl EventRun {
             .clock
             .estimate(now)?
             .to_local(self.target);
+
         // A substitute replaces the primary instead of duplicating its work. It adds no load, so it
         // consumes no hedge budget.
         let has_budget = dispatch.is_substituted || {
@@ -581,6 +617,7 @@ impl EventRun {
                 .count();
             budget.take(so_far)
         };
+
         // A substitute for an unavailable agent is dispatched early and gets a normal start time. A
         // standby for a late agent must start immediately.
         let start = if dispatch.is_substituted {
@@ -588,6 +625,7 @@ impl EventRun {
         } else {
             LocalTimeUs(i64::MIN)
         };
+
         let dispatch = self.agents.get_mut(&slot)?;
         if !has_budget {
             debug!(
@@ -598,6 +636,7 @@ impl EventRun {
             dispatch.unhedged = true;
             return None;
         }
+
         debug!(
             agent = %slot,
             standby = %agent,
@@ -614,6 +653,7 @@ impl EventRun {
             party,
             granted: false,
         });
+
         Some((
             host,
             PrepareEntry {
@@ -639,6 +679,7 @@ impl EventRun {
         let own_host = model.members.get(&slot).map(|m| m.link.host);
         let kappa = kappa(self.signed.event.weight_milli, 0);
         let tails = model.tail_readings();
+
         let standby_count = |agent: AgentId| {
             self.agents
                 .values()
@@ -648,15 +689,18 @@ impl EventRun {
         let candidates = self.agents.iter().filter(|(id, d)| {
             **id != slot && d.class == class && !d.is_attached && d.primary.miss.is_none()
         });
+
         let ranked = candidates.filter_map(|(id, dispatch)| {
             let member = model.members.get(id)?;
             let able = !model.frozen.contains(id)
                 && !member.is_down()
                 && member.clock.estimate(now).is_some();
+
             let burden = standby_count(*id);
             if !able || burden >= MAX_STANDBY_SLOTS {
                 return None;
             }
+
             let same_domain = own_host == Some(member.link.host);
             let standby_us = round_us(model.reading(member, now, kappa, true, &tails).standby_us);
             Some((
@@ -703,6 +747,8 @@ impl EventRun {
             slot,
             ref body,
         } = *answer;
+
+        // The host of an attached agent is its only witness, so there is nothing to check.
         if agent == slot
             && self
                 .agents
@@ -712,12 +758,15 @@ impl EventRun {
             self.note(now, answer);
             return Ok(None);
         }
+
         // The audit comes first, so that reports large enough to be rejected also count towards the
         // lock.
         let is_false = matches!(*body, AnswerBody::Armed { started, armed, .. }
             if agent == slot && self.audit_report(now, agent, armed.since_us(started), model, counters));
         self.check_answer(now, answer, model, counters)?;
         self.note(now, answer);
+
+        // Only the trusted reports of a primary train the model.
         if let AnswerBody::Armed {
             received,
             started,
@@ -739,6 +788,7 @@ impl EventRun {
                 armed.since_us(started),
             );
         }
+
         Ok(self.settle_rights(slot, model))
     }
 
@@ -767,6 +817,7 @@ impl EventRun {
         is_false
     }
 
+    /// Rejects an answer that is unsolicited or repeated, or whose timestamps are impossible.
     fn check_answer(
         &mut self,
         now: MeshTimeUs,
@@ -785,6 +836,7 @@ impl EventRun {
             .and_then(|d| d.party_mut(agent, slot));
         let asked = party.and_then(|p| p.sent_at.map(|at| (p, at)));
         let (party, sent_at) = asked.ok_or(AnswerFault::NotAsked { agent, slot })?;
+
         let (again, claims, in_order) = match *body {
             AnswerBody::Armed {
                 received,
@@ -818,6 +870,9 @@ impl EventRun {
         if again {
             return Err(AnswerFault::Twice { agent, slot });
         }
+
+        // The agent must have acted between the prepare message and now, give or take the error of
+        // its clock.
         let Some(clock) = model.clock_of(agent, now) else {
             return Ok(());
         };
@@ -826,12 +881,14 @@ impl EventRun {
         if !in_order || worst_us > MAX_OUTSIDE_US {
             return Err(AnswerFault::Impossible { agent, slot });
         }
+
         if worst_us > 0 {
             LeadCounters::bump(&mut counters.unbracketed);
         }
         Ok(())
     }
 
+    /// Records an accepted answer, and tells the report schedule if it is news.
     fn note(&mut self, now: MeshTimeUs, answer: &AgentAnswer) {
         let AgentAnswer {
             agent,
@@ -844,6 +901,7 @@ impl EventRun {
         let Some(party) = dispatch.party_mut(agent, slot) else {
             return;
         };
+
         if party.record(now, body) {
             if let AnswerBody::Armed {
                 received,
@@ -863,6 +921,7 @@ impl EventRun {
                     "agent became ready after T"
                 );
             }
+
             // After T, a release or a miss follows ARMED at once. A correction now would only delay
             // that news.
             if now >= self.target && matches!(body, AnswerBody::Armed { .. }) {
@@ -871,6 +930,7 @@ impl EventRun {
                 self.schedule.note_change();
             }
         }
+
         if let AnswerBody::Conflict { kind, detail, .. } = *body
             && agent == slot
         {
@@ -891,8 +951,10 @@ impl EventRun {
             .get_mut(&slot)?
             .next_command(event.effects, slot)?;
         let host = model.members.get(&order.agent)?.link.host;
+
         let _span = event.id.span().entered();
         debug!(agent = %order.agent, primary = %slot, command = ?order.right, "decided who may release the result");
+
         let rights = SlotRights {
             cluster: model.cluster,
             event: event.id,

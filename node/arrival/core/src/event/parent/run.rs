@@ -110,11 +110,13 @@ impl EventRun {
         let event = &self.signed.event;
         let resend = (enrolment.has_attached && event.is_action())
             .then(|| ResendTimer::new(now, event.target));
+
         if let Some(known) = self.children.get_mut(&enrolment.child) {
             known.enrolled = enrolment.agents;
             known.resend = known.resend.or(resend);
             return None;
         }
+
         let child = ChildRun {
             enrolled: enrolment.agents,
             deadline,
@@ -123,6 +125,7 @@ impl EventRun {
             progress: None,
         };
         self.children.insert(enrolment.child, child);
+
         let message = DownMessage::Prepare(Prepare {
             event: self.signed.clone(),
             deadline,
@@ -160,12 +163,14 @@ impl EventRun {
         self.is_cancelled = true;
         self.minimum_check = None;
         let message = self.cancellation();
-        let cancel = |child: &Scope| ParentAction::ToChild {
-            child: *child,
-            message: message.clone(),
-        };
+
         let mut actions = self.decide(Decision::Cancel);
-        actions.extend(self.children.keys().map(cancel));
+        for &child in self.children.keys() {
+            actions.push(ParentAction::ToChild {
+                child,
+                message: message.clone(),
+            });
+        }
         actions
     }
 
@@ -184,11 +189,13 @@ impl EventRun {
         if !is_due || now >= event.target {
             return Vec::new();
         }
+
         let _span = event.id.span().entered();
         if status.ready >= event.minimum {
             debug!(ready = status.ready, minimum = event.minimum, "minimum met");
             return self.decide(Decision::Go);
         }
+
         debug!(
             ready = status.ready,
             minimum = event.minimum,
@@ -211,6 +218,7 @@ impl EventRun {
     pub(super) fn resend(&mut self, now: MeshTimeUs) -> Vec<ParentAction> {
         let mut actions = to_hosts(self.direct.resend(now, &self.signed));
         let cancellation = self.cancellation();
+
         for (scope, child) in self
             .children
             .iter_mut()
@@ -224,10 +232,12 @@ impl EventRun {
             {
                 continue;
             }
+
             if !child.has_confirmed() {
                 let _span = self.signed.event.id.span().entered();
                 debug!(child = %scope, "no confirmation from the subtree; sending again");
             }
+
             let message = if self.is_cancelled {
                 cancellation.clone()
             } else {
@@ -257,11 +267,13 @@ impl EventRun {
                 .transit
                 .saturating_add(known.transit)
                 .saturating_add(missing);
+
             // A child must not meet the minimum with agents that it does not have.
             let enrolled = child.enrolled.into_iter().fold(0, u32::saturating_add);
             ready =
                 ready.saturating_add(child.tally().map_or(0, |tally| tally.ready.min(enrolled)));
         }
+
         RunStatus {
             counts,
             ready: self.direct.ready(counts.enrolled(), ready),
@@ -309,25 +321,31 @@ impl EventRun {
         } else {
             Tally::merge
         };
+
         let mut tally = Tally::default();
         for child in self.children.values() {
             if let Some(known) = child.tally() {
                 merge(&mut tally, known);
             }
             if !child.has_confirmed() {
+                // Agents that a child has not mentioned count as in transit, so the total stays
+                // fixed.
                 tally.merge(&Tally::all_transit(&child.missing()));
             }
         }
+
         // Two clusters can mention an agent that moved. The one that heard more from it is right.
         tally
             .outcomes
             .sort_by_key(|outcome| (outcome.agent, std::cmp::Reverse(outcome.stage)));
         tally.outcomes.dedup_by_key(|outcome| outcome.agent);
+
         if !is_root {
             fit_frame(&mut tally.outcomes);
         } else if report != DueReport::Progress {
             self.direct.complete(&mut tally);
         }
+
         ParentAction::ToParent(self.schedule.message(now, report, is_final, tally))
     }
 }

@@ -71,6 +71,7 @@ impl<H: Environment> HostedAgents<H> {
         let Some(staged) = self.staged.get(&key.event) else {
             return;
         };
+
         if let Some(slot) = self.slots.get_mut(&key) {
             slot.cluster = cluster;
             let answers = slot.program_answers.as_mut().map(std::mem::take);
@@ -79,12 +80,14 @@ impl<H: Environment> HostedAgents<H> {
             }
             return;
         }
+
         if self.slots.len() >= MAX_SLOTS {
             let _span = key.event.span().entered();
             debug!(agent = %key.agent, limit = MAX_SLOTS, "prepare message dropped: too many slots");
             // Stay silent: the prepare message is repeated, so the agent may still act.
             return bump(&mut self.counters.overflow);
         }
+
         let now = LocalTimeUs(self.clock.mesh_at(now_us).0);
         let machine = AgentSlot::receive(Strategy::Hold, false, LocalTimeUs(staged.target.0), now);
         let slot = Slot {

@@ -91,6 +91,7 @@ impl<H: Environment> HostedAgents<H> {
             bump(&mut self.counters.overflow);
             return None;
         }
+
         let is_frozen = hosted.frozen;
         let now = hosted.read(now_us, self.clock);
         let from_lead = target;
@@ -108,16 +109,19 @@ impl<H: Environment> HostedAgents<H> {
             );
             bump(&mut self.counters.target_refused);
         }
+
         let machine = if key.stands_by() {
             AgentSlot::stand_by(staged.effects, target, now)
         } else {
             AgentSlot::receive(staged.strategy, staged.effects, target, now)
         };
+
         let spec = hosted.spec;
         let able = !staged.is_unsupported
             && (!staged.is_action || self.environment.is_emulated())
             && spec.capabilities & staged.capabilities == staged.capabilities
             && staged.classes.contains(spec.class);
+
         // If the agent's time service overrode the target time, shift the start time by the same
         // amount.
         let start = start.plus_us(target.since_us(from_lead));
@@ -127,6 +131,7 @@ impl<H: Environment> HostedAgents<H> {
         } else {
             None
         };
+
         let hold_us = self.hold_us(key.event, key.agent, target);
         self.slots.insert(
             key,
@@ -136,10 +141,12 @@ impl<H: Environment> HostedAgents<H> {
                 ..Slot::new(machine, cluster, now_us)
             },
         );
+
         if is_frozen {
             self.on_frozen(now_us, key);
             return None;
         }
+
         if able {
             match start_us {
                 Some(start_us) => self.plan_step(start_us, hold_us, Step::Start { key }),
@@ -147,6 +154,8 @@ impl<H: Environment> HostedAgents<H> {
             }
             return None;
         }
+
+        // The agent cannot do this work, which is a conflict.
         self.slots.get_mut(&key)?.machine.conflict();
         let detail = Hash::of(&spec.capabilities.to_le_bytes());
         let body = AnswerBody::Conflict {
@@ -229,6 +238,8 @@ impl<H: Environment> HostedAgents<H> {
             return;
         };
         let now = hosted.read(now_us, self.clock);
+
+        // Leave a cancelled slot behind, so that a late prepare message cannot start the work.
         if right == SlotRight::GiveUp
             && !self.slots.contains_key(&key)
             && self.slots.len() < MAX_SLOTS
@@ -236,6 +247,7 @@ impl<H: Environment> HostedAgents<H> {
             let machine = AgentSlot::stand_by(true, now, now);
             self.slots.insert(key, Slot::new(machine, cluster, now_us));
         }
+
         let Some(slot) = self.slots.get_mut(&key) else {
             return;
         };
@@ -261,6 +273,7 @@ impl<H: Environment> HostedAgents<H> {
             return;
         };
         let now = hosted.read(now_us, self.clock);
+
         let key_of = |slot| SlotKey { event, agent, slot };
         let mut is_primary_cancelled = false;
         for (key, slot) in self
@@ -272,6 +285,7 @@ impl<H: Environment> HostedAgents<H> {
             let is_cancelled = !slot.is_program() && slot.machine.cancel(now);
             is_primary_cancelled |= is_cancelled && !key.stands_by();
         }
+
         if is_primary_cancelled {
             self.send_miss(now_us, key_of(agent), MissReason::Cancelled);
         }
@@ -298,6 +312,7 @@ impl<H: Environment> HostedAgents<H> {
         let mut now = self.agents.get(&key.agent)?.read(now_us, self.clock);
         let slot = self.slots.get_mut(&key)?;
         let is_program = slot.is_program();
+
         if is_program {
             // A program is ready only before T, even if the host hears of it later. Its time to
             // prepare is left out, because heartbeats carry that.
@@ -305,9 +320,11 @@ impl<H: Environment> HostedAgents<H> {
             now = now.max(slot.start).min(target.minus_us(1));
             slot.start = now;
         }
+
         let release = slot.machine.on_work_done(now);
         let armed = slot.machine.armed()?;
         slot.armed_us = Some(now_us);
+
         let received = slot.machine.received();
         let body = AnswerBody::Armed {
             event: key.event,
@@ -320,6 +337,7 @@ impl<H: Environment> HostedAgents<H> {
         } else {
             self.answer_armed(now_us, key, body);
         }
+
         self.released(now_us, key, now, release?.late)
     }
 
@@ -346,6 +364,7 @@ impl<H: Environment> HostedAgents<H> {
         };
         let cluster = slot.cluster;
         let hold_us = slot.hold_us;
+
         let Some(delay_us) = hosted.agent_env.return_us(now_us) else {
             return;
         };
@@ -356,6 +375,7 @@ impl<H: Environment> HostedAgents<H> {
         } else {
             ready_us
         };
+
         let answer = AgentAnswer {
             agent: key.agent,
             slot: key.slot,
@@ -427,6 +447,7 @@ impl<H: Environment> HostedAgents<H> {
                 .agent_env
                 .return_us(now_us)?,
         );
+
         let target_us = self.clock.wall_at(staged.target);
         let batch_us = if staged.strategy == Strategy::AtOnce {
             back_us
@@ -435,6 +456,7 @@ impl<H: Environment> HostedAgents<H> {
         } else {
             leaves_us(target_us, self.host, back_us)
         };
+
         // A correction of mesh time must not reorder a slot's answers.
         let ready_us = batch_us.max(slot.last_answer_us);
         slot.last_answer_us = ready_us;
@@ -443,6 +465,7 @@ impl<H: Environment> HostedAgents<H> {
             answers.retain(|earlier| !earlier.is_silence());
             answers.push(body.clone());
         }
+
         let cluster = slot.cluster;
         let answer = AgentAnswer {
             agent: key.agent,

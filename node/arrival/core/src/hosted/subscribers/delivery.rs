@@ -157,12 +157,15 @@ impl Delivery {
         if self.admit_at().is_some_and(|at| at <= now) {
             self.admit(now, agents, limits, outbox);
         }
+
+        // Shortly before T, wake the sessions so that they fetch their go notices.
         if self.next_timer == Timer::Go && self.timer_at() <= now {
             self.next_timer = Timer::Target;
             for token in self.by_token.keys() {
                 outbox.sessions.notify(*token);
             }
         }
+
         if self.next_timer == Timer::Target && self.target <= now {
             self.next_timer = Timer::Expiry;
             if !self.may_go {
@@ -172,15 +175,18 @@ impl Delivery {
                 );
                 self.stop(outbox, |_| Some(miss.clone()));
             }
+
             if self.has_context {
                 self.switch(now, agents, outbox);
             }
+
             let _span = self.event.span().entered();
             let target = self.target;
             self.update_all(outbox, |agent, participant| {
                 participant.on_target(agent, target)
             });
         }
+
         if self.expires <= now {
             self.update_all(outbox, |_, participant| participant.on_expiry());
         }
@@ -227,6 +233,7 @@ impl Delivery {
             )),
             Some(result) => result.clone(),
         };
+
         self.batch_start = None;
         for agent in std::mem::take(&mut self.unadmitted) {
             let Some(participant) = self.participants.get_mut(&agent) else {
@@ -235,6 +242,7 @@ impl Delivery {
             let effects = participant.admit(|| {
                 let handler = agents.admit(self.event, agent)?;
                 can_prepare.clone()?;
+
                 if let Handler::Program {
                     token,
                     events_per_hour,
@@ -250,6 +258,7 @@ impl Delivery {
                         );
                         return Err(Miss::new(MissReason::RateLimited, text));
                     }
+
                     self.by_token.entry(token).or_default().push(agent);
                     outbox.sessions.notify(token);
                 }

@@ -120,9 +120,11 @@ impl Participant {
             let _span = report.event.span().entered();
             debug!(agent = %report.agent, late_us = now.since_us(target), "program reported ready after T");
         }
+
         if self.session != Some(session) || self.is_over() {
             return Vec::new();
         }
+
         let mut effects = self.on_start(now, target, report);
         let miss = |reason| Miss::new(reason, report.text.as_deref().unwrap_or(""));
         effects.extend(match (self.phase, report.state) {
@@ -169,6 +171,7 @@ impl Participant {
                 "its program reported a start before it was told to go",
             ));
         };
+
         let started = report
             .started_us
             .map(|started_us| target.plus_us(started_us.saturating_sub(at_us)));
