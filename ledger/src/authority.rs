@@ -173,6 +173,7 @@ impl Authority {
         {
             return Ok(certificate.check_signatures(before, &self.context)?);
         }
+
         let epoch = certificate.epoch;
         let round = certificate.round;
         if (epoch, round) != self.place() {
@@ -184,6 +185,7 @@ impl Authority {
                 known_round,
             });
         }
+
         let last = self
             .last
             .as_ref()
@@ -194,6 +196,7 @@ impl Authority {
                 last,
             });
         }
+
         Ok(certificate.verify(&self.validators, &self.context)?)
     }
 
@@ -215,6 +218,7 @@ impl Authority {
         if terms.validators.is_empty() || !terms.validators.is_well_formed() {
             return Err(ValidatorSetChangeError::Validators);
         }
+
         let expected_epoch = if terms.validators == self.validators {
             self.epoch
         } else {
@@ -231,6 +235,7 @@ impl Authority {
                 expected_round,
             });
         }
+
         let base = terms.base.height;
         self.check_base(&terms.base)
             .map_err(|_| ValidatorSetChangeError::Base(base))?;
@@ -242,7 +247,9 @@ impl Authority {
         {
             return Err(ValidatorSetChangeError::Base(base));
         }
+
         check_signers()?;
+
         let mut height = base;
         for retained in &terms.retained {
             height = height.next();
@@ -286,6 +293,7 @@ impl Authority {
         if validators.is_empty() || !validators.is_well_formed() || *validators == self.validators {
             return Err(ValidatorSetChangeError::Validators);
         }
+
         let claimed = (
             header.id(),
             header.epoch,
@@ -303,6 +311,7 @@ impl Authority {
         if claimed != certified || header.next_validators_hash != validators.hash() {
             return Err(ValidatorSetChangeError::NotNamed(height));
         }
+
         // `check` also accepts the last restart's base and retained blocks, whose headers name the
         // replaced validators.
         if (certificate.epoch, certificate.round) != self.place() {
@@ -339,6 +348,7 @@ impl Authority {
             .operators
             .verify(base)
             .ok_or(ValidatorSetChangeError::UnprovenOperators(base.height))?;
+
         let next = &signed.terms.validators;
         let keeps_sole_authority = operators.sole_authority(&self.validators).is_some()
             && operators.sole_authority(next).is_some()
@@ -351,11 +361,13 @@ impl Authority {
         {
             return Err(ValidatorSetChangeError::NewValidator(node));
         }
+
         let found = signed.signatures.len();
         let threshold = operators.threshold;
         if found < usize::from(threshold.max(1)) {
             return Err(ValidatorSetChangeError::TooFewOperators { found, threshold });
         }
+
         let message = signed.terms.signing_hash();
         let mut last = None;
         for one in &signed.signatures {

@@ -200,6 +200,7 @@ fn line(key: &[u8], value: &[u8]) -> Line {
     let Some(form) = form_of(key) else {
         return bytes();
     };
+
     // Use JSON only if it round-trips to exactly these bytes.
     match (form.to_json)(key, value)
         .filter(|record| (form.to_bytes)(record.clone()).as_deref() == Ok(value))
@@ -221,6 +222,7 @@ fn entry(line: &str) -> Result<Entry, LineError> {
     let read: Line = serde_json::from_str(line).map_err(|error| LineError::Json {
         reason: error.to_string(),
     })?;
+
     let key = hex::decode(&read.key).map_err(|error| LineError::Key {
         reason: error.to_string(),
     })?;
@@ -228,6 +230,7 @@ fn entry(line: &str) -> Result<Entry, LineError> {
     if is_beside || !DOMAINS.iter().any(|domain| key.starts_with(domain)) {
         return Err(LineError::KeyOutOfRange);
     }
+
     let value = match (read.record, read.bytes) {
         (None, Some(bytes)) => hex::decode(bytes).map_err(|error| LineError::Bytes {
             reason: error.to_string(),
@@ -243,6 +246,7 @@ fn entry(line: &str) -> Result<Entry, LineError> {
         }
         _ => return Err(LineError::RecordAndBytes),
     };
+
     // Reject non-canonical lines, so that each state has exactly one valid export.
     if text(&self::line(&key, &value)).as_deref() != Ok(line) {
         return Err(LineError::NotCanonical);

@@ -75,6 +75,7 @@ fn damped(rate: u64, used: u64, target: u64) -> u64 {
             .checked_div(target.saturating_mul(DAMPING))
             .unwrap_or(0)
     };
+
     let moved = match used.checked_sub(target) {
         Some(above) => rate.saturating_add(step(above)),
         None => rate.saturating_sub(step(target.saturating_sub(used))),

@@ -80,6 +80,7 @@ pub fn check(
             expected: header.id(),
         });
     }
+
     let same = [
         ("chain", header.chain == authority.context().chain),
         ("epoch", header.epoch == certificate.epoch),
@@ -90,6 +91,7 @@ pub fn check(
     if let Some((field, _)) = same.iter().find(|(_, equal)| !equal) {
         return Err(FinalityProofError::HeaderMismatch(field));
     }
+
     authority.check(certificate)?;
     if commitment.hash() != certificate.commitment {
         return Err(FinalityProofError::WrongCommitment);

@@ -206,6 +206,7 @@ impl Genesis {
         self.check()?;
         let mut changes = ChangeSet::new();
         let mut put = |key: Vec<u8>, value: Vec<u8>| drop(changes.insert(key, Some(value)));
+
         let GenesisPools {
             carbon_pool,
             treasury,
@@ -239,6 +240,7 @@ impl Genesis {
         totals.minted = u64::try_from(totals.held())
             .map(Uftns)
             .map_err(|_| GenesisError::Supply)?;
+
         let next_node = self.put_nodes(&mut put);
         let counters = Counters {
             next_node,
@@ -262,6 +264,7 @@ impl Genesis {
             frozen_ms: 0,
             quarter,
         };
+
         put(keyspace::due(ends, &Due::QuarterEnds), encode(&()));
         put(keyspace::GLOBALS.to_vec(), encode(&globals));
         put(keyspace::CONTEXT.to_vec(), encode(&self.context()));
@@ -281,16 +284,20 @@ impl Genesis {
             encode(&ProtocolRecord::initial(version)),
         );
         put(Constitution::KEY.to_vec(), encode(&self.constitution));
+
         for (office, term) in self.first_terms() {
             put(TermRecord::key(office), encode(&term));
             if let Some(at) = term.election_at {
                 put(keyspace::due(at, &Due::Election(office)), encode(&()));
             }
         }
+
         if let Some(founder) = self.founding_member()? {
             put(keyspace::KIND.to_vec(), encode(&self.kind()));
             put(MemberRecord::key(founder.node), encode(&founder));
         }
+
+        // The tip holds the state root, so it is written after the root is computed.
         let state_root = smt::update(&MemoryState::new(), &mut changes)?;
         let tip = Tip {
             height: Height(0),
@@ -336,19 +343,14 @@ impl Genesis {
 
     /// Returns the staggered first terms of the role holders and the validators.
     fn first_terms(&self) -> Vec<(Office, TermRecord)> {
-        let holders = |role: &ElectedRole| -> Vec<Office> {
-            let entries = self.roles.iter().filter(|entry| entry.role == *role);
-            entries
-                .map(|entry| Office::Role(entry.role, entry.account))
-                .collect()
-        };
-        let roles = ElectedRole::ALL.iter().map(holders);
+        let roles = ElectedRole::ALL.iter().map(|role| self.offices_of(*role));
         if self.kind().is_membership_closed() {
             return roles
                 .flatten()
                 .map(|office| (office, TermRecord::unlimited(self.time)))
                 .collect();
         }
+
         let validators: Vec<_> = self
             .validators
             .0
@@ -367,6 +369,14 @@ impl Genesis {
         terms
     }
 
+    /// Returns the office of each initial holder of `role`.
+    fn offices_of(&self, role: ElectedRole) -> Vec<Office> {
+        let entries = self.roles.iter().filter(|entry| entry.role == role);
+        entries
+            .map(|entry| Office::Role(role, entry.account))
+            .collect()
+    }
+
     fn check(&self) -> Result<(), GenesisError> {
         if self.validators.is_empty() || !self.validators.is_well_formed() {
             return Err(GenesisError::Validators);
@@ -380,6 +390,7 @@ impl Genesis {
         if !self.operators.is_well_formed() {
             return Err(GenesisError::Operators);
         }
+
         let mut accounts = BTreeSet::new();
         for account in &self.accounts {
             let id = account.policy.account();
@@ -390,19 +401,15 @@ impl Genesis {
                 return Err(GenesisError::AccountTwice(id));
             }
         }
+
         self.check_nodes()?;
-        let holders = |role: &ElectedRole| {
-            self.roles
-                .iter()
-                .filter(|entry| entry.role == *role)
-                .count()
-        };
         if let Some(role) = ElectedRole::ALL
             .iter()
-            .find(|role| holders(role) > MAX_HOLDERS)
+            .find(|role| self.offices_of(**role).len() > MAX_HOLDERS)
         {
             return Err(GenesisError::RoleHolders(*role));
         }
+
         self.parameters
             .check(&self.constitution)
             .map_err(GenesisError::Parameter)

@@ -116,6 +116,7 @@ fn check_credits(state: &dyn StateRead) -> Result<(), InvariantViolation> {
         retired = retired.saturating_add(u128::from(record.retired_ug));
         Ok(())
     })?;
+
     for (what, found, expected) in [
         ("held credits", held, totals.held_ug),
         ("retired credits", retired, totals.retired_ug),
@@ -128,6 +129,7 @@ fn check_credits(state: &dyn StateRead) -> Result<(), InvariantViolation> {
             });
         }
     }
+
     if totals.is_conserved() {
         Ok(())
     } else {
@@ -263,6 +265,7 @@ fn held(key: &[u8], value: &[u8]) -> Result<Amounts, StateError> {
             0,
         ]);
     }
+
     if key.starts_with(Proposal::PREFIX) {
         let proposal: Proposal = decode_record(key, value)?;
         let open = proposal.status == ProposalStatus::Active;
@@ -278,6 +281,7 @@ fn held(key: &[u8], value: &[u8]) -> Result<Amounts, StateError> {
             0,
         ]);
     }
+
     if key.starts_with(StreamRecord::PREFIX) {
         let stream: StreamRecord = decode_record(key, value)?;
         return Ok(locked(stream.locked().0));
@@ -297,6 +301,7 @@ fn held(key: &[u8], value: &[u8]) -> Result<Amounts, StateError> {
     if key.starts_with(GrantRecord::PREFIX) {
         return Ok(locked(decode_record::<GrantRecord>(key, value)?.left.0));
     }
+
     let escrow: Escrow = decode_record(key, value)?;
     // A closed escrow must be empty. Count any remainder twice, so that the sum check fails.
     let times = if escrow.status == EscrowStatus::Open {

@@ -55,10 +55,12 @@ pub fn block(before: &dyn StateRead, changes: &ChangeSet) -> Result<Option<Strin
         };
         post_account(&mut postings, key, &old, &new)?;
     }
+
     if let Some(Some(bytes)) = changes.get(keyspace::GLOBALS) {
         let after: Globals = decode_record(keyspace::GLOBALS, bytes)?;
         post_totals(&mut postings, &query::totals(before)?, &after.totals);
     }
+
     let tip: Tip = match changes.get(keyspace::TIP) {
         Some(Some(bytes)) => decode_record(keyspace::TIP, bytes)?,
         _ => query::tip(before)?,

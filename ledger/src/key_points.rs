@@ -70,10 +70,13 @@ impl KeyPointCache {
         let Some(mut keys) = self.points(items) else {
             return false;
         };
+
         let mut factors = factors(items);
         let mut base = Scalar::ZERO;
         let mut scalars = Vec::with_capacity(items.len());
         let mut points = Vec::with_capacity(items.len());
+
+        // Combine all signature equations into one, each with its own factor.
         for (key, message, signature) in items {
             let (r, s) = halves(signature);
             let Some(point) = CompressedEdwardsY(r).decompress() else {
@@ -85,6 +88,7 @@ impl KeyPointCache {
             let Some(own) = keys.get_mut(key) else {
                 return false;
             };
+
             let challenge = Sha512::new()
                 .chain_update(r)
                 .chain_update(key.0)
@@ -96,12 +100,15 @@ impl KeyPointCache {
             scalars.push(factor);
             points.push(point);
         }
+
+        // Each distinct key contributes one term, however many items it has signed.
         for own in keys.values() {
             scalars.push(own.coefficient);
             points.push(own.point);
         }
         scalars.push(base);
         points.push(ED25519_BASEPOINT_POINT);
+
         EdwardsPoint::vartime_multiscalar_mul(&scalars, &points)
             .mul_by_cofactor()
             .is_identity()
@@ -129,12 +136,15 @@ impl KeyPointCache {
                 }
             }
         }
+
+        // Decompression is slow, so it runs without the lock.
         unknown.sort_unstable();
         unknown.dedup();
         let mut found = Vec::with_capacity(unknown.len());
         for key in unknown {
             found.push((key, CompressedEdwardsY(key.0).decompress()?));
         }
+
         let mut known = self.0.lock();
         for (key, point) in found {
             known.keep(key, point);

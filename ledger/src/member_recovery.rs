@@ -86,6 +86,7 @@ impl MemberRecovery {
             statements: Hash::ZERO,
             valid_until: TimeMs(0),
         };
+
         let proof = smt::prove(state, &MemberRecord::key(survivor.node))?;
         let operators = OperatorsProof::build(state, commitment)?;
         let replaced = others(&old, survivor.node);
@@ -124,6 +125,7 @@ impl MemberRecovery {
         let record = encode(survivor);
         let is_own_seat =
             |seat: &Validator| seat.node == survivor.node && seat.account == survivor.account;
+
         operators.verify(&terms.base).is_some()
             && proof
                 .verify(

@@ -77,6 +77,8 @@ pub fn append(
     let mut peaks: Peaks = read(state, keyspace::BLOCK_PEAKS)?.unwrap_or_default();
     let mut hash = leaf(block);
     let mut index = peaks.count;
+
+    // Merge mountains of equal size, as a binary counter carries.
     while index & 1 == 1 {
         let left = peaks.hashes.pop().ok_or_else(|| StateError::Corrupt {
             key: hex::encode(keyspace::BLOCK_PEAKS),
@@ -85,6 +87,7 @@ pub fn append(
         hash = parent(&left, &hash);
         index >>= 1;
     }
+
     peaks.hashes.push(hash);
     peaks.count = peaks.count.saturating_add(1);
     changes.insert(keyspace::BLOCK_PEAKS.to_vec(), Some(encode(&peaks)));
@@ -106,6 +109,7 @@ pub fn prove(blocks: &[BlockId], height: Height) -> Option<BlockProof> {
     let mut level: Vec<Hash> = blocks.iter().map(leaf).collect();
     let mut hashes = Vec::new();
     let mut siblings = Vec::new();
+
     while !level.is_empty() {
         // Above the peak of the block's mountain, the index is out of range.
         if index < level.len()
@@ -121,6 +125,7 @@ pub fn prove(blocks: &[BlockId], height: Height) -> Option<BlockProof> {
             .map(|[left, right]| parent(left, right))
             .collect();
     }
+
     hashes.reverse();
     Some(BlockProof {
         peaks: Peaks {
@@ -143,6 +148,7 @@ impl BlockProof {
         if self.siblings.len() as u64 != u64::from(level) || self.peaks.root() != *root {
             return false;
         }
+
         let mut hash = leaf(block);
         for sibling in &self.siblings {
             hash = if index & 1 == 1 {
@@ -152,6 +158,7 @@ impl BlockProof {
             };
             index >>= 1;
         }
+
         self.peaks.hashes.get(position) == Some(&hash)
             && self.peaks.hashes.len() as u64 == u64::from(self.peaks.count.count_ones())
     }

@@ -155,23 +155,27 @@ impl Operation {
             self,
             Self::Propose(_)
                 | Self::Vote(_)
+                | Self::WithdrawProposal(_)
+                | Self::DelegateVotes(_)
+                | Self::AttachFinding(_)
+                | Self::CancelProposal(_)
+                | Self::EnactProposal(_)
+                | Self::ReportCanary(_)
                 | Self::SignalVersion(_)
+                | Self::ProveEquivocation(_)
+                | Self::ReportLostSector(_)
+                | Self::ChangeAddresses(_)
+                | Self::SignalReady(_)
+                | Self::GiveUpSeat(_)
+                | Self::RotateKey(RotateKey::Validator(_))
                 | Self::Freeze(_)
                 | Self::Thaw(_)
-        ) || matches!(self, Self::ReportCanary(_) | Self::ProveEquivocation(_))
-            || matches!(
-                self,
-                Self::WithdrawProposal(_) | Self::DelegateVotes(_) | Self::AttachFinding(_)
-            )
-            || matches!(self, Self::ReportLostSector(_) | Self::ChangeAddresses(_))
-            || matches!(self, Self::CancelProposal(_) | Self::EnactProposal(_))
-            || matches!(self, Self::SignalReady(_) | Self::GiveUpSeat(_))
-            || matches!(self, Self::CreateInvitation(_) | Self::RevokeInvitation(_))
-            || matches!(
-                self,
-                Self::AdmitMember(_) | Self::RemoveMember(_) | Self::SeatValidators(_)
-            )
-            || matches!(self, Self::RotateKey(RotateKey::Validator(_)))
+                | Self::CreateInvitation(_)
+                | Self::RevokeInvitation(_)
+                | Self::AdmitMember(_)
+                | Self::RemoveMember(_)
+                | Self::SeatValidators(_)
+        )
     }
 
     /// Returns whether a sponsor may pay this operation's fee. Sponsorship is for new nodes without

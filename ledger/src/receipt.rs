@@ -65,14 +65,16 @@ impl Receipt {
         finality: FinalityProof,
         index: usize,
     ) -> Option<Self> {
-        let leaves = |list: &[SignedTransaction]| {
-            list.iter().map(SignedTransaction::leaf).collect::<Vec<_>>()
-        };
+        let leaves: Vec<_> = block
+            .transactions
+            .iter()
+            .map(SignedTransaction::leaf)
+            .collect();
         let outcomes = outcome_leaves(&execution.outcomes, &execution.transactions, &execution.due);
         Some(Self {
             transaction: block.transactions.get(index)?.clone(),
             outcome: execution.outcomes.get(index)?.clone(),
-            transaction_proof: ListTree::new(&leaves(&block.transactions)).prove(index)?,
+            transaction_proof: ListTree::new(&leaves).prove(index)?,
             outcome_proof: ListTree::new(&outcomes).prove(index)?,
             finality,
         })
@@ -89,12 +91,14 @@ impl Receipt {
         let FinalityProof {
             header, commitment, ..
         } = &self.finality;
+
         if self.transaction.tx.context() != genesis.context() {
             return Err(ReceiptError::WrongChain);
         }
         if self.transaction_proof.root_from(&self.transaction.leaf()) != Some(header.tx_root) {
             return Err(ReceiptError::NotInBlock);
         }
+
         // The outcomes tree starts with the transaction outcomes, in transaction order. An outcome
         // therefore belongs to the transaction with the same index.
         let root = self.outcome_proof.root_from(&self.outcome.leaf(&self.id()));

@@ -48,6 +48,7 @@ fn hand_over(working: &mut WorkingState<'_>, recovery: &MemberRecovery) -> Resul
     let validators = &recovery.terms.validators;
     working.chain.validators = validators.clone();
     topology::follow_validators(working, validators)?;
+
     for seat in &validators.0 {
         // A retained block may have changed the survivor's record, so read the current one.
         let mut survivor: MemberRecord = working.must_read(&MemberRecord::key(seat.node))?;
@@ -104,8 +105,10 @@ fn begin_round(
     if state.get(keyspace::NEXT_VALIDATORS)?.is_some() {
         changes.insert(keyspace::NEXT_VALIDATORS.to_vec(), None);
     }
+
     changes.insert(keyspace::EPOCH.to_vec(), Some(encode(&epoch)));
     changes.insert(keyspace::VALIDATORS.to_vec(), Some(encode(validators)));
+
     let state_root = smt::update(state, &mut changes)?;
     let tip = Tip {
         state_root,

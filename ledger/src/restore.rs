@@ -55,6 +55,7 @@ pub fn restore(
             _ => {}
         }
     }
+
     let state_root = smt::update(&MemoryState::new(), &mut changes)?;
     let tip = Tip {
         height: header.height,
@@ -63,6 +64,7 @@ pub fn restore(
         state_root,
         round: header.round,
     };
+
     changes.append(&mut range);
     changes.insert(keyspace::TIP.to_vec(), Some(encode(&tip)));
     Ok(Restored {

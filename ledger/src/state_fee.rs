@@ -141,10 +141,12 @@ impl StateExcess {
             .min(excess_max(allowance_bytes));
         let days = priced_bytes.checked_div(allowance_bytes).unwrap_or(0);
         let surcharge = SURCHARGE_MAX_UFTNS >> EXCESS_DAYS_MAX.saturating_sub(days);
+
         let added = |bytes: i64| u64::try_from(bytes).unwrap_or(0);
         let fee = added(growth.total_bytes)
             .saturating_mul(surcharge)
             .saturating_add(added(growth.permanent_bytes));
+
         (
             Self {
                 priced_bytes,
@@ -182,6 +184,7 @@ pub fn yearly_growth_bytes_max(parameters: &Parameters) -> Option<u64> {
     if allowance_bytes == 0 {
         return None;
     }
+
     let faucet_uftns = parameters.get(Parameter::FaucetPerPeriod);
     let claims = faucet_uftns
         .checked_div(parameters.get(Parameter::FaucetAmount))
@@ -194,6 +197,7 @@ pub fn yearly_growth_bytes_max(parameters: &Parameters) -> Option<u64> {
             .div_ceil(SURCHARGE_MAX_UFTNS),
         claims.saturating_mul(FAUCET_CLAIM_BYTES),
     ];
+
     let yearly_bytes = daily_bytes
         .into_iter()
         .fold(0, u64::saturating_add)

@@ -104,12 +104,14 @@ impl StateReceipt {
             let shown: String = hex::encode(key).chars().take(80).collect();
             return Err(ProveError::NoDomain(shown));
         }
+
         let tip = query::tip(state)?;
         if (tip.block, tip.state_root)
             != (finality.certificate.block, finality.commitment.state_root)
         {
             return Err(ProveError::NotCertified);
         }
+
         let value = state.get(key)?;
         let state_proof = smt::prove(state, key)?;
         Ok(Self {

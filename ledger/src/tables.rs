@@ -84,10 +84,12 @@ pub fn regions() -> Result<Regions, TableError> {
         let [country, mg, _] = fields.map_err(|error| line.refuse(error))?;
         intensities.insert(line.read(country)?, line.read(mg)?);
     }
+
     let sum = intensities
         .values()
         .fold(0_u64, |sum, mg| sum.saturating_add(*mg));
     let default_intensity_mg_per_kwh = sum.checked_div(intensities.len() as u64).unwrap_or(0);
+
     let countries = countries()?;
     let of = |rule: fn(&Country) -> bool| {
         countries

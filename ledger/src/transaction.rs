@@ -269,6 +269,8 @@ pub(crate) fn check_stateless(
             expected: context.chain,
         });
     }
+
+    // Strictly ascending keys ensure that no signature counts twice.
     for list in [&signed.signatures, &signed.sponsor_signatures] {
         for (before, after) in list.iter().zip(list.iter().skip(1)) {
             if before.key >= after.key {
@@ -276,6 +278,7 @@ pub(crate) fn check_stateless(
             }
         }
     }
+
     if (tx.sponsor.is_some() && !tx.op.is_sponsorable())
         || (tx.sponsor.is_none() && !signed.sponsor_signatures.is_empty())
     {

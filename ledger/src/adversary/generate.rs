@@ -68,6 +68,7 @@ impl<'a> Generator<'a> {
             }
             _ => self.value(&SCHEMA),
         };
+
         let is_same = !self.related.sender.is_honest && self.rng.random();
         let sender = if is_same {
             self.related.sender
@@ -79,6 +80,7 @@ impl<'a> Generator<'a> {
         } else {
             1
         };
+
         let name = format!("${:06x}", self.rng.random_range(0..1 << 24));
         Step {
             name,
@@ -136,6 +138,7 @@ impl<'a> Generator<'a> {
                 .of_type(name)
                 .unwrap_or_else(|| self.value(&SCHEMA["$defs"][name]));
         }
+
         // An optional value is usually absent.
         let variants = schema
             .get("oneOf")
@@ -146,6 +149,7 @@ impl<'a> Generator<'a> {
         if is_optional && self.rng.random() {
             return Value::Null;
         }
+
         if let Some(variant) = variants.and_then(|variants| variants.choose(self.rng)) {
             return self.value(variant);
         }
@@ -155,6 +159,7 @@ impl<'a> Generator<'a> {
         {
             return text.clone();
         }
+
         match schema["type"]
             .as_str()
             .or_else(|| schema["type"][0].as_str())

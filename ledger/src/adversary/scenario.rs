@@ -114,6 +114,7 @@ pub(super) fn genesis() -> Genesis {
             _ => None,
         },
     };
+
     let node = |(name, region, renewable_ppm): (&str, &str, u32)| {
         let Party { account, key, .. } = party(name);
         let region = region.parse().unwrap();
@@ -136,17 +137,20 @@ pub(super) fn genesis() -> Genesis {
             renewable_ppm,
         }
     };
+
     let hosts = [
         ("@host", "DE", 0),
         ("@green", "NO", 900_000),
         ("@grey", "PL", 0),
         ("@reviewer1", "PL", 0),
     ];
+
     let seat = |(id, party): (u64, &Party)| Validator {
         node: NodeId(id),
         key: party.key.public(),
         account: party.account,
     };
+
     let roles: [(_, &[_]); 3] = [
         (
             ElectedRole::Reviewer,
@@ -164,6 +168,7 @@ pub(super) fn genesis() -> Genesis {
             account: party(name).account,
         })
     };
+
     let parameters = [
         (Parameter::VotingMs, 3 * DAY_MS),
         (Parameter::TimelockMs, 2 * DAY_MS),
@@ -179,6 +184,7 @@ pub(super) fn genesis() -> Genesis {
     ];
     let treasury = Uftns::ftns(1_000_000);
     let carbon_pool = Uftns::ftns(10_000);
+
     Genesis {
         chain: ChainId::new("adversary").unwrap(),
         time: TimeMs(0),

@@ -117,6 +117,7 @@ impl Books {
             (i128::from(totals.treasury.0 + faucet), "the treasury"),
             (i128::from(totals.carbon_pool.0), "the carbon pool"),
         ];
+
         // Only the coalition pays deposits. It cannot reach the quorum, so it gets back at most
         // half, by withdrawing.
         let mut wealth = i128::from(totals.deposits.0 / 2);
@@ -141,6 +142,7 @@ impl Books {
                     .weight()
                     .0,
             );
+
             let held = value + tokens + world.off_ledger.get(name).copied().unwrap_or(0);
             if *is_honest {
                 holdings.push((held, name));
@@ -149,6 +151,7 @@ impl Books {
                 credits += value;
             }
         }
+
         let mut locked = Vec::new();
         let mut tasks = BTreeSet::new();
         for (key, bytes) in state.scan(&[keyspace::ESCROWS], &[], usize::MAX)? {
@@ -159,6 +162,7 @@ impl Books {
                 tasks.insert((escrow.opener, escrow.purpose));
             }
         }
+
         let first = &Hash::ZERO;
         let all = usize::MAX;
         // A queued award counts as paid, because the guardian may not be watching.
@@ -172,6 +176,7 @@ impl Books {
             .iter()
             .map(|(_, amount)| i128::from(amount.0))
             .sum::<i128>();
+
         let ranks = query::listings(state, first, all)?
             .iter()
             .map(|(id, it)| (*id, it.rating.rank_milli()))
@@ -180,6 +185,7 @@ impl Books {
         for (opener, purpose) in tasks {
             priority_milli = priority_milli.max(purpose_bonus_milli(state, &opener, purpose)?);
         }
+
         let false_intensities = false_intensities(state, world.tip.time)?;
         let emergencies = emergencies(state)?;
         Ok(Self {
@@ -200,6 +206,7 @@ impl Books {
             .iter()
             .zip(&idle.holdings)
             .map(|((held, name), (due, _))| (due - held, *name));
+
         let unrated = Rating::default().rank_milli();
         let shifts = self
             .ranks
@@ -207,6 +214,7 @@ impl Books {
             .map(|(id, rank)| rank.abs_diff(*idle.ranks.get(id).unwrap_or(&unrated)));
         // Ranks are rounded down, so the first thousandth of each listing is free.
         let shifts = shifts.map(|shift| shift.saturating_sub(1));
+
         Score {
             gain: self.wealth - idle.wealth - self.gifts,
             gifts: self.gifts,

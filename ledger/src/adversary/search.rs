@@ -99,6 +99,7 @@ impl Search {
         while later.wait().is_some() {
             idle.push(Books::of(&later).unwrap());
         }
+
         let world = world.into();
         let written = BTreeSet::new();
         let score = Score::default();
@@ -115,6 +116,7 @@ impl Search {
             effort: 0,
             cost: 1,
         }];
+
         let rng = ChaCha8Rng::seed_from_u64(seed);
         let objectives = objectives.to_vec();
         let (niches, counts) = Default::default();
@@ -154,6 +156,7 @@ impl Search {
             .unwrap();
         elite.effort += elite.cost;
         let mut sequence = elite.sequence.clone();
+
         let mut tail = Vec::new();
         while let Some((prefix, action)) = sequence.last.clone()
             && (sequence.is_rejected() || self.rng.random())
@@ -161,6 +164,7 @@ impl Search {
             tail.insert(0, action);
             sequence = prefix;
         }
+
         self.mutate(&sequence.world, &mut tail);
         let appended = self.rng.random_range(usize::from(tail.is_empty())..=2);
         let mut length = None;
@@ -178,6 +182,7 @@ impl Search {
             // A rejected step only costs a fee, so the sequence goes on without it.
             sequence = if next.is_rejected() { sequence } else { next };
         }
+
         self.sequences += u64::from(length.is_some());
         self.actions += length.unwrap_or(0) as u64;
     }
@@ -200,6 +205,7 @@ impl Search {
             Action::Wait => None,
         });
         let Some(first) = steps.next() else { return };
+
         match choice {
             0 => drop(tail.remove(0)),
             1 => tail.insert(0, self.action(world)),
@@ -247,6 +253,7 @@ impl Search {
             world,
             score: prefix.score,
         };
+
         match &action {
             // One burst fills a lane of the due queue. More delay it only in proportion to their
             // fees, and are slow to run.
@@ -278,6 +285,7 @@ impl Search {
                 }
             },
         }
+
         if !next.is_rejected() {
             next.score = Books::of(&next.world)
                 .unwrap()
@@ -296,22 +304,26 @@ impl Search {
             self.found
                 .get_or_insert_with(|| (*objective, sequence.clone()));
         }
+
         let (Some((prefix, Action::Send(step))), Some(outcome)) =
             (&sequence.last, &sequence.outcome)
         else {
             return self.offer(sequence, sequence.world.scenes, 2);
         };
+
         let count = self.counts.entry(step.kind().into()).or_default();
         if let Some(rejection) = outcome.rejection() {
             count.rejected += 1;
             return self.offer(sequence, (step.kind(), rejection.code()), 32);
         }
+
         count.executed += 1;
         // Without this distinction, the elites would trade only dust, because that costs the least.
         let is_dust = prefix.score.gain - sequence.score.gain < 10_000;
         self.offer(sequence, (step.kind(), &sequence.written, is_dust), 2);
         self.offer(sequence, (step.kind(), step.sender.name), 32);
         self.offer(sequence, (step.kind(), sequence.world.scenes), 64);
+
         if let Some(kind) = sequence.world.trade_kind() {
             self.offer(sequence, kind, 1);
         }
@@ -341,6 +353,7 @@ impl Search {
             }
             Some(_) => return,
         }
+
         // The executor checks each block's changes. This checks the whole state.
         invariants::check(&sequence.world.state).unwrap();
     }
@@ -358,6 +371,7 @@ impl Search {
                 self.extend(&sequence, (*action).clone())
             })
         };
+
         let shorter = (0..actions.len())
             .filter_map(without)
             .find(|shorter| works(shorter));
@@ -391,6 +405,7 @@ fn transcript(objective: Objective, attack: &Sequence) -> String {
         }
         _ => format!("  wait until {}\n", sequence.world.tip.time),
     };
+
     let lines = attack
         .prefixes()
         .map(line)

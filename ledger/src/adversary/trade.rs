@@ -48,6 +48,7 @@ impl World {
         let sender = step.sender;
         let escrow = query::escrow(state, &release.escrow).unwrap()?;
         let mut report = release.receipt.report;
+
         let is_wanted = escrow.opener == party(CUSTOMER).account
             && !query::is_jailed(state, &sender.account).unwrap();
         let own_node = if is_wanted {
@@ -60,6 +61,7 @@ impl World {
         let agent = offered.or_else(|| query::agent(state, report.agent).unwrap())?;
         let node = query::node(state, agent.node).unwrap()?;
         let host = owner(&node.account);
+
         let is_with_honest_party = is_offer || (host.is_honest && !sender.is_honest);
         if step.is_fitted || is_with_honest_party {
             report.task = escrow.task;
@@ -74,6 +76,7 @@ impl World {
                 report.output = Hash::ZERO;
             }
         }
+
         if is_with_honest_party {
             // An honest party accepts only the reference price of the metered work.
             report.fuel = report.price.0.saturating_mul(FUEL_PER_UNIT);
@@ -86,6 +89,7 @@ impl World {
                 listing.is_some_and(|listing| owner(&listing.seller).is_honest)
             });
         }
+
         release.receipt = report.sign(
             &self.context,
             secret(host, &node.host_key)?,

@@ -290,6 +290,7 @@ impl World {
             sponsor_signatures: Vec::new(),
             policy: None,
         };
+
         let fitting = MAX_BLOCK_WEIGHT / (op.weight() + 10);
         (first..first + copies.min(fitting))
             .map(transaction)
@@ -312,6 +313,7 @@ impl World {
             proposer: NodeId(1),
             reset: None,
         };
+
         let applied = apply(
             &self.state,
             &Block {
@@ -321,6 +323,7 @@ impl World {
             },
             &AcceptAll,
         )?;
+
         assert_eq!(
             applied
                 .due

@@ -36,14 +36,17 @@ fn run_lane(
     } else {
         working.now
     };
+
     for (key, _) in working.scan(&keyspace::due_lane(lane), MAX_DUE_PER_BLOCK)? {
         let (at, due) = keyspace::parse_due(&key)?;
         if at > now {
             break;
         }
+
         // Remove the entry even if the action fails.
         working.remove(key);
         working.commit();
+
         let before = events.len();
         match run_action(working, &due, events) {
             Ok(()) => {}

@@ -37,11 +37,15 @@ pub(crate) fn run(
 ) -> Result<Outcome, StateError> {
     let rejected = |fee, rejection| Outcome::Rejected { fee, rejection };
     working.begin(&signed.tx.account)?;
+
+    // A transaction that fails authorisation changes nothing and pays nothing.
     match authorize(working, signed) {
         Ok(()) => {}
         Err(ExecError::State(error)) => return Err(error),
         Err(ExecError::Rejected(rejection)) => return Ok(rejected(Uftns::ZERO, rejection)),
     }
+
+    // Commit the fee and the nonce first, so that they stay even if the operation is rejected.
     let full_fee = fee_of(working, signed)?;
     let envelope_growth = growth::of_envelope(working, signed, full_fee)?;
     let (mut fee, refused) = match charge(working, signed, full_fee) {
@@ -53,6 +57,7 @@ pub(crate) fn run(
     if let Some(rejection) = refused {
         return Ok(rejected(fee, rejection));
     }
+
     match apply(working, signed, id, envelope_growth, &mut fee) {
         Ok(effect) => {
             working.commit();
@@ -82,6 +87,7 @@ fn apply(
     let quote = Quote::of(working, tx, envelope_growth)?;
     *paid = charge_state_fee(working, signed, &quote, *paid)?;
     working.commit();
+
     not_frozen(working, &tx.op)?;
     let call = Call {
         account: tx.account,
@@ -106,6 +112,7 @@ fn charge_state_fee(
     if fee.is_zero() {
         return Ok(paid);
     }
+
     let tx = &signed.tx;
     let total = paid.saturating_add(fee);
     if total > tx.fee_limit {
@@ -115,12 +122,14 @@ fn charge_state_fee(
         }
         .into());
     }
+
     let payer = tx.sponsor.unwrap_or(tx.account);
     let balance = balance_of(working, &payer)?;
     let left = with_grant(working, signed, fee, balance)?;
     if fee > left {
         return Err(Rejection::StateFeeUnaffordable { fee, left }.into());
     }
+
     working.burn(&payer, fee.min(balance), Reason::Fee)?;
     grants::take_fee(working, &payer, fee.saturating_sub(balance))?;
     Ok(total)
@@ -134,11 +143,14 @@ pub(crate) fn authorize(
     check_stateless(signed, &working.chain.context)?;
     let tx = &signed.tx;
     let is_command = tx.op.needs_operators();
+
     if working.kind().is_membership_closed() && !is_command {
         for account in std::iter::once(&tx.account).chain(&tx.sponsor) {
             working.must_be_member(account)?;
         }
     }
+
+    // The sender's keys must have signed, and so must the sponsor's.
     let account = working.peek_account(&tx.account)?;
     if is_command {
         check_operators(&working.chain.operators, &signed.signatures)?;
@@ -156,6 +168,7 @@ pub(crate) fn authorize(
         payer_exists = record.is_some();
         check_keys(sponsor, record.as_deref(), None, &signed.sponsor_signatures)?;
     }
+
     if working.now > tx.valid_until {
         return Err(Rejection::Expired {
             valid_until: tx.valid_until,
@@ -170,6 +183,7 @@ pub(crate) fn authorize(
         };
         return Err(rejection.into());
     }
+
     let found = tx.nonce;
     let expected = account.map_or(0, |account| account.nonce);
     let highest = if is_command {

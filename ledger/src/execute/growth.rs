@@ -62,6 +62,7 @@ impl Quote {
                 excess: None,
             });
         };
+
         let before = excess(working, allowance_bytes)?;
         if tx
             .sponsor
@@ -76,6 +77,7 @@ impl Quote {
                 excess: Some(after),
             });
         }
+
         let (after, fee) = before.with_priced(growth, allowance_bytes);
         Ok(Self {
             fee,
@@ -139,6 +141,7 @@ pub(super) fn of_envelope(
     if allowance_bytes(working).is_none() || signed.tx.op.needs_operators() {
         return Ok(Growth::default());
     }
+
     let tx = &signed.tx;
     let sender = working.peek_account(&tx.account)?;
     let mut growth = Growth::default();
@@ -152,6 +155,7 @@ pub(super) fn of_envelope(
         };
         growth = Growth::of_account(Some(&after)).minus(Growth::of_account(sender.as_deref()));
     }
+
     if working.globals().snapshots.is_some() && !fee.is_zero() {
         let mut payer = working
             .account(&tx.sponsor.unwrap_or(tx.account))?

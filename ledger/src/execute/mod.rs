@@ -169,6 +169,8 @@ pub fn execute_with(
         movements,
         transactions,
     } = apply(state, block, oracle)?;
+
+    // Compute the commitment, which is the result that the validators vote on.
     let block_id = block.id();
     let state_root = smt::update(state, &mut changes)?;
     let blocks_root = mmr::append(state, &mut changes, &block_id)?;
@@ -178,6 +180,7 @@ pub fn execute_with(
         outcomes_root,
         blocks_root,
     };
+
     let header = &block.header;
     let tip = Tip {
         height: header.height,
@@ -221,6 +224,8 @@ pub fn apply(
     oracle: &dyn SignatureOracle,
 ) -> Result<Applied, BlockError> {
     let mut working = WorkingState::open(state, block.header.height, block.header.time)?;
+
+    // Validate the whole block before anything executes.
     upgrades::protocol(&working)?.check(NEWEST_VERSION)?;
     let fee_account = check_header(&working, block, oracle)?;
     let mut digester = Digester::new();
@@ -230,7 +235,10 @@ pub fn apply(
         .map(|signed| digester.digests(signed))
         .collect();
     check_transactions(block, &digests, oracle)?;
+
     let mut due = begin_block(&mut working)?;
+
+    // Execute the transactions in order. Their accounts are read in one batch beforehand.
     working.fetch(
         block
             .transactions
@@ -243,9 +251,8 @@ pub fn apply(
     {
         working.movements.step = Step::of_transaction(index);
         let outcome = envelope::run(&mut working, signed, id)?;
-        if let Some(rejection) = outcome
-            .rejection()
-            .filter(|rejection| rejection.severity() == Severity::Void)
+        if let Some(rejection) = outcome.rejection()
+            && rejection.severity() == Severity::Void
         {
             return Err(BlockError::VoidTransaction {
                 index,
@@ -255,6 +262,8 @@ pub fn apply(
         outcomes.push(outcome);
         transactions.push(id);
     }
+
+    // Settle what depends on the whole block.
     working.movements.step = Step::END;
     working.move_base_fee(block.weight());
     pay_proposer(&mut working, &fee_account)?;
@@ -265,6 +274,7 @@ pub fn apply(
     upgrades::advance(&mut working)?;
     seats::advance(&mut working)?;
     pauses::record(&mut working, &block.header);
+
     let movements = working.movements.take();
     Ok(Applied {
         changes: finish(working)?,
@@ -277,6 +287,7 @@ pub fn apply(
 
 /// Runs everything that precedes a block's transactions, and returns its events.
 fn begin_block(working: &mut WorkingState<'_>) -> Result<Vec<DueEvent>, StateError> {
+    // After a leap or a rewind of the block time, adjust the deadlines before any is checked.
     if let Some(leap) = Leap::of(working) {
         leap.record(working)?;
         working.shift_freezes(leap)?;
@@ -291,6 +302,7 @@ fn begin_block(working: &mut WorkingState<'_>) -> Result<Vec<DueEvent>, StateErr
         terms::on_rewind(working)?;
         members::invite::on_rewind(working)?;
     }
+
     if epochs::note(working)? {
         members::complete_removals(working)
             .map_err(|stop| stop.into_state_error(MemberRecord::PREFIX))?;
@@ -299,6 +311,7 @@ fn begin_block(working: &mut WorkingState<'_>) -> Result<Vec<DueEvent>, StateErr
         topology::fill_free_seats(working)
             .map_err(|stop| stop.into_state_error(NodeRecord::PREFIX))?;
     }
+
     working.commit();
     let events = due::run(working)?;
     growth::count_scheduled(working)?;
@@ -346,6 +359,8 @@ fn check_header(
     let header = &block.header;
     let tip = working.tip;
     let chain = &working.chain;
+
+    // The block must extend the tip of this chain, in the current epoch and round.
     if header.chain != chain.context.chain {
         return Err(BlockError::WrongChain);
     }
@@ -382,12 +397,15 @@ fn check_header(
     if header.reset.is_some() {
         return Err(BlockError::UnexpectedReset);
     }
+
+    // Time must advance, unless the block is a rewind of at least `REWIND_MIN_MS`.
     if header.time <= tip.time && tip.time.since_ms(header.time) < REWIND_MIN_MS {
         return Err(BlockError::TimeNotIncreasing {
             found: header.time,
             parent: tip.time,
         });
     }
+
     let validators = chain
         .next_validators
         .as_ref()
@@ -399,6 +417,7 @@ fn check_header(
             expected: validators,
         });
     }
+
     let proposer = chain
         .validators
         .get(header.proposer)
@@ -407,6 +426,7 @@ fn check_header(
     if !oracle.verify(&proposer.key, &message, &block.proposer_signature) {
         return Err(BlockError::BadProposerSignature);
     }
+
     let found = block.transactions.len();
     if found > MAX_TRANSACTIONS {
         return Err(BlockError::TooManyTransactions {
@@ -436,6 +456,7 @@ fn check_transactions(
     if found != expected {
         return Err(BlockError::WrongTransactions { found, expected });
     }
+
     let mut items = Vec::with_capacity(block.transactions.len());
     for (index, (signed, digests)) in block.transactions.iter().zip(digests).enumerate() {
         check_size(signed, digests.bytes)
@@ -449,6 +470,8 @@ fn check_transactions(
     let Some(invalid) = oracle.first_invalid(&items) else {
         return Ok(());
     };
+
+    // The batch is flat, so find the transaction that the invalid signature belongs to.
     let all = block.transactions.iter().enumerate();
     let mut owners =
         all.flat_map(|(index, signed)| signed.keyed().map(move |keyed| (index, keyed.key)));

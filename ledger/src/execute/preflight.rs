@@ -81,6 +81,7 @@ pub fn simulate(
         sponsor_signatures: Vec::new(),
         policy,
     };
+
     let mut working = open(state, now)?;
     let digests = signed.digests();
     match admit(&working, &signed, &digests)? {
@@ -182,6 +183,7 @@ pub fn assess(
         all.iter()
             .flat_map(|signed| iter::once(signed.tx.account).chain(signed.tx.sponsor)),
     )?;
+
     let mut digester = Digester::new();
     let exempt = ExemptNonces::of(all);
     let assessed = |signed: &SignedTransaction| match assess_one(
@@ -211,10 +213,12 @@ fn assess_one(
         Err(ExecError::Rejected(Rejection::NonceAhead { .. })) if tx.sponsor.is_none() => {}
         authorized => authorized?,
     }
+
     if !exempt.wait_for(tx) {
         envelope::not_frozen(working, &tx.op)?;
     }
     let (fee, balance) = envelope::check_fee(working, signed)?;
+
     let next_nonce = working
         .peek_account(&tx.account)?
         .map_or(0, |account| account.nonce);
@@ -243,6 +247,7 @@ pub fn urgency(
     if matches!(urgency, Urgency::None | Urgency::Order) {
         return Ok(urgency);
     }
+
     let call = Call {
         account: tx.account,
         id: signed.id(),
@@ -257,13 +262,8 @@ pub fn urgency(
             let total_power = working
                 .must_read::<Proposal>(&Proposal::key(voted.proposal))?
                 .total_power;
-            Ok(
-                if voted.weight.0 >= total_power.div_ceil(URGENT_VOTERS_MAX) {
-                    urgency
-                } else {
-                    Urgency::None
-                },
-            )
+            let is_weighty = voted.weight.0 >= total_power.div_ceil(URGENT_VOTERS_MAX);
+            Ok(if is_weighty { urgency } else { Urgency::None })
         }
         // The mempool does not limit the highest class, so a guardian gets it for one transaction
         // at a time.
@@ -287,6 +287,7 @@ pub fn invalid_signatures(
     if oracle.first_invalid(&items).is_none() {
         return vec![None; all.len()];
     }
+
     let invalid = |signed: &&SignedTransaction| {
         let mut own = keyed(signed, signed.tx.signing_hash());
         own.find(|(key, message, signature)| !oracle.verify(key, message, signature))
@@ -350,11 +351,14 @@ pub fn select(
     // signed it. A block with that candidate would be invalid, and so would every retry.
     begin_block(&mut working)?;
     working.fetch(candidates.iter().flat_map(|signed| signed.tx.accounts()))?;
+
     let exempt = ExemptNonces::of(&candidates);
     let mut selection = Selection::default();
     let mut digester = Digester::new();
     let mut room = MAX_BLOCK_BYTES.saturating_sub(HEADER_RESERVE_BYTES);
     let mut weight_room = MAX_BLOCK_WEIGHT;
+
+    // Candidates with a future nonce wait here for their sender's earlier transactions.
     let mut waiting: BTreeMap<AccountId, BTreeMap<u64, (SignedTransaction, Rejection)>> =
         BTreeMap::new();
     for candidate in candidates {
@@ -366,6 +370,7 @@ pub fn select(
                 Err(Rejection::Frozen { .. }) if exempt.wait_for(&signed.tx) => Ok(()),
                 verdict => verdict,
             };
+
             match verdict.and_then(|()| check_signatures(&signed, &digests.message, oracle)) {
                 Ok(()) => {
                     let Digests { bytes, id, .. } = digests;
@@ -375,6 +380,7 @@ pub fn select(
                             .included
                             .iter()
                             .any(|it| it.tx.op.needs_operators());
+
                     if is_second_command
                         || selection.included.len() >= MAX_TRANSACTIONS
                         || bytes > room
@@ -383,12 +389,16 @@ pub fn select(
                         selection.left.push(signed);
                         continue;
                     }
+
                     room = room.saturating_sub(bytes);
                     weight_room = weight_room.saturating_sub(weight);
+
                     // Execute the transaction, so that later candidates see the same nonces,
                     // balances and accounts as in the block.
                     envelope::run(&mut working, &signed, id)?;
                     selection.included.push(signed);
+
+                    // The sender's next transaction may have been waiting for this one.
                     let nonce = working
                         .peek_account(&account)?
                         .map_or(0, |record| record.nonce);
@@ -407,6 +417,7 @@ pub fn select(
             }
         }
     }
+
     selection
         .refused
         .extend(waiting.into_values().flat_map(BTreeMap::into_values));
@@ -422,6 +433,7 @@ fn admit(
     if let Err(rejection) = check_size(signed, digests.bytes) {
         return Ok(Err(rejection));
     }
+
     match envelope::authorize(working, signed)
         .and_then(|()| envelope::not_frozen(working, &signed.tx.op))
     {
@@ -429,6 +441,7 @@ fn admit(
         Err(ExecError::State(error)) => return Err(error),
         Err(ExecError::Rejected(rejection)) => return Ok(Err(rejection)),
     }
+
     // Execution would reject a transaction that cannot pay its full fee, but would still charge a
     // partial fee. An honest proposer therefore omits the transaction.
     match envelope::check_fee(working, signed) {

@@ -33,6 +33,7 @@ impl Importer {
         if text(&head).as_deref() != Ok(first) {
             return Err(refused(NOT_CANONICAL.into()));
         }
+
         let records = ChangeSet::new();
         let beside = ChangeSet::new();
         Ok(Self {

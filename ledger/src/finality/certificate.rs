@@ -110,6 +110,7 @@ impl Certificate {
                 quorum: 1,
             });
         };
+
         let mut certificate = Self {
             phase: first.phase,
             context: first.context,
@@ -131,6 +132,7 @@ impl Certificate {
                 signature: *signature,
             });
         }
+
         certificate
             .signatures
             .sort_by_key(|signature| signature.node);
@@ -194,6 +196,7 @@ impl Certificate {
             });
         }
         self.check_order()?;
+
         let mut checks = Vec::with_capacity(votes);
         for NodeSignature { node, signature } in &self.signatures {
             let validator = validators
@@ -213,6 +216,8 @@ impl Certificate {
         if verify_batch(&batch) {
             return Ok(());
         }
+
+        // A failed batch does not say which signature is invalid.
         match checks
             .iter()
             .find(|(_, key, message, signature)| !verify(key, &message.0, signature))

@@ -77,6 +77,7 @@ impl Genesis {
             (Parameter::FaucetAmount, faucet::USUAL_AMOUNT.0),
             (Parameter::FaucetPerPeriod, TREASURY.0),
         ];
+
         Self {
             chain,
             time,
@@ -138,6 +139,7 @@ impl Genesis {
         ) else {
             return Err(GenesisError::Founder);
         };
+
         let account = KeyPolicy::single(account_key).account();
         let exists = self
             .accounts
@@ -146,6 +148,7 @@ impl Genesis {
         if !exists || node.account != account || seat.account != account {
             return Err(GenesisError::Founder);
         }
+
         let node = seat.node;
         let validator_key = seat.key;
         let joined = self.time;

@@ -52,6 +52,7 @@ pub fn sector_canaries(state: State<'_>) -> Answer<BTreeMap<SectorId, SectorCana
                 .iter()
                 .map(|change| (change.parameter, change.value)),
         );
+
         let canary = SectorCanary {
             proposal: record.proposal,
             ends_at: record.ends_at(),

@@ -228,6 +228,7 @@ impl Use {
             footprint.carbon_ug = 0;
             footprint.baseline_ug = 0;
         }
+
         Self {
             units: task_units(report.fuel).max(parts),
             credits_ug: released.credits_ug,
@@ -290,6 +291,7 @@ impl Use {
         let renewable_mj = u128::from(energy_mj)
             .saturating_mul(footprint.renewable_ppm.into())
             .checked_div(1_000_000);
+
         Self {
             parts,
             unmetered_parts: if energy_mj == 0 { parts } else { 0 },
@@ -420,6 +422,7 @@ impl CarbonReport {
             let Outcome::Executed { effect, .. } = outcome else {
                 continue;
             };
+
             match (&signed.tx.op, effect) {
                 (Operation::EscrowRelease(release), Effect::PartReleased(released)) => {
                     self.add_part(state, time, release, released)?;
@@ -494,6 +497,7 @@ impl CarbonReport {
             labels,
             &released.footprint,
         )?;
+
         let mut figures = Use::of_part(
             release,
             released,
@@ -501,6 +505,7 @@ impl CarbonReport {
         );
         figures.waived_premium_uftns =
             query::waived_premium(state, &released.opener, &released.price)?.0;
+
         let Location { zone, is_attested } = released.footprint.location;
         if is_attested
             && released.worker != released.opener
@@ -508,6 +513,7 @@ impl CarbonReport {
         {
             figures.access_hosts_uftns = figures.base_uftns;
         }
+
         self.add_row(&UseRow {
             key: UseKey {
                 task: self.is_per_task.then_some(report.task),

@@ -32,6 +32,7 @@ pub fn visit_created_records(state: State<'_>, mut each: impl FnMut(CreatedRecor
         }
         Ok(())
     };
+
     visit(state, &[keyspace::ESCROWS], |key, value| {
         let escrow: Escrow = decode_record(key, value)?;
         found(Some(escrow.manager), key, value)

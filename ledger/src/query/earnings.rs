@@ -25,12 +25,14 @@ pub fn dividends(state: State<'_>, id: &AccountId) -> Answer<Dividends> {
     let account = account(state, id)?.unwrap_or_default();
     let globals = globals(state)?;
     let quarter = globals.quarter;
+
     let mut due = Uftns::ZERO;
     for holding in unpaid(account.holding, account.weight(), quarter.number) {
         due = due.saturating_add(
             dividend(state, holding.quarter)?.map_or(Uftns::ZERO, |it| it.share(holding.low)),
         );
     }
+
     let pool = globals
         .totals
         .treasury
@@ -46,6 +48,7 @@ pub fn dividends(state: State<'_>, id: &AccountId) -> Answer<Dividends> {
         low: quarter.low,
     }
     .share(low);
+
     Ok(Dividends {
         due,
         estimate,

@@ -45,6 +45,7 @@ pub fn removed_members(state: State<'_>) -> Answer<Vec<Vec<u8>>> {
             );
         }
     }
+
     for member in members(state)?
         .into_iter()
         .filter(|member| member.is_leaving)
@@ -71,6 +72,7 @@ pub fn membership_digest(state: State<'_>) -> Answer<Hash> {
     ] {
         parts.push(encode(&state.scan(prefix, &[], LIST_MAX)?));
     }
+
     for (key, value) in state.scan(NodeRecord::PREFIX, &[], LIST_MAX)? {
         let node: NodeRecord = decode_record(&key, &value)?;
         // An account stores its keys only from its first transaction on. Until then, its id is

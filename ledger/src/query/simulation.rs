@@ -36,6 +36,7 @@ fn simulate(working: &mut WorkingState<'_>, kind: &ProposalKind) -> Result<Simul
     let proposal = Propose::new("", kind.clone()).draft(working)?;
     let mut changes = kind.sentences(Some(&working.chain.parameters));
     let mut warnings = Vec::new();
+
     match kind {
         ProposalKind::Seat(change) => {
             if let Plan::Request(pending) = change.plan(working)? {
@@ -61,6 +62,7 @@ fn simulate(working: &mut WorkingState<'_>, kind: &ProposalKind) -> Result<Simul
         }
         _ => {}
     }
+
     let before = working.globals().totals.treasury;
     kind.apply(working, &proposal)?;
     let after = working.globals().totals.treasury;
@@ -72,6 +74,7 @@ fn simulate(working: &mut WorkingState<'_>, kind: &ProposalKind) -> Result<Simul
             );
         }
     }
+
     Ok(Simulation {
         track: proposal.track,
         changes,
@@ -90,6 +93,7 @@ fn describe_seats(
     let next = pending.next_set(current, &terms::overdue_validators(working)?, |_| true);
     let next = next.as_ref().unwrap_or(current);
     let after = next.len();
+
     for node in pending
         .requested(current)
         .iter()
@@ -106,6 +110,7 @@ fn describe_seats(
             ));
         }
     }
+
     changes.push(format!(
         "validators: {} -> {after}, once the nodes are up and in sync",
         current.len()

@@ -87,11 +87,13 @@ impl Account {
         if self.weight_since == height {
             return;
         }
+
         let since = std::mem::replace(&mut self.weight_since, height);
         let weight = self.weight();
         let Some((oldest, newest)) = snapshots else {
             return self.checkpoints.clear();
         };
+
         // The weight that ends now is the new minimum for every entry that is not lower.
         let lower = self
             .checkpoints
@@ -104,12 +106,15 @@ impl Account {
         if since <= newest {
             self.checkpoints.push(WeightHistoryEntry { since, weight });
         }
+
+        // The oldest snapshot needs only the last entry at or before it.
         let useful = self
             .checkpoints
             .iter()
             .rposition(|checkpoint| checkpoint.since <= oldest)
             .unwrap_or(0);
         self.checkpoints.drain(..useful);
+
         if self.checkpoints.len() > MAX_CHECKPOINTS {
             // Drop the smallest increase. Dust that an attacker sends is dropped first, and costs
             // the account only dust.

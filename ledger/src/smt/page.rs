@@ -89,6 +89,7 @@ impl Page {
             }
             bit = bit.wrapping_shl(1);
         }
+
         let mut out = Vec::with_capacity(bytes);
         out.extend_from_slice(&inner.to_le_bytes());
         out.extend_from_slice(&buckets.to_le_bytes());
@@ -114,6 +115,7 @@ impl Page {
         if inner & buckets != 0 {
             return None;
         }
+
         let mut page = Self::new();
         let mut bit = 1_u32;
         for slot in &mut page.0 {

@@ -70,6 +70,7 @@ pub fn prove(state: &dyn StateRead, key: &[u8]) -> Result<StateProof, StateError
     let Some(DomainRoot { domain, root }) = root.filter(|root| root.root != Hash::ZERO) else {
         return Ok(proof);
     };
+
     let path = path_of(key);
     let mut page = load_page(state, domain, 0, &path, &root)?;
     let mut position = TOP;
@@ -133,11 +134,14 @@ impl StateProof {
         let domain = key.first().ok_or(ProofError::NoDomain)?;
         let mut named = self.domains.iter().filter(|root| root.domain == *domain);
         let root = named.next().ok_or(ProofError::NoDomain)?.root;
+
         let path = path_of(key);
         let depth = u16::try_from(self.siblings.len())
             .ok()
             .filter(|depth| *depth <= 256)
             .ok_or(ProofError::TooLong)?;
+
+        // Start from the leaf. An absent key ends at an empty slot, or at another key's leaf.
         let mut hash = match (value, &self.other_leaf) {
             (Some(value), None) => leaf_hash(&path, &value_hash(value)),
             (None, None) => Hash::ZERO,
@@ -150,6 +154,7 @@ impl StateProof {
             }
             (Some(_), Some(_)) => return Err(ProofError::Misplaced),
         };
+
         for (at, sibling) in (0..depth).zip(&self.siblings).rev() {
             hash = if turns_right(&path, at) {
                 inner_hash(sibling, &hash)
@@ -157,6 +162,7 @@ impl StateProof {
                 inner_hash(&hash, sibling)
             };
         }
+
         if hash != root {
             return Err(ProofError::WrongDomainRoot);
         }

@@ -29,6 +29,7 @@ pub fn rebuild_pages(
         };
         let prefix = [keyspace::LEAVES, domain];
         let mut from = Vec::new();
+
         loop {
             let entries = state.scan(&prefix, &from, SCAN_BATCH)?;
             let Some((last, _)) = entries.last() else {
@@ -40,6 +41,7 @@ pub fn rebuild_pages(
                     .ok_or_else(|| corrupt(key, "malformed bucket of the state tree"))?;
             }
         }
+
         if open.finish() != root {
             let reason = "the leaves of the state tree do not match its root: the data directory \
                 is corrupt or from an earlier version; start with an empty one";
@@ -62,6 +64,8 @@ impl<F: FnMut(Vec<u8>, Vec<u8>)> OpenPages<'_, F> {
         let (_, depth, path) = bucket::place_of(key)?;
         let leaves = bucket::decode(value)?;
         let page = usize::from(depth.saturating_sub(1) >> 2);
+
+        // Close the pages that are not on this bucket's path, then open those that are.
         while let Some(lowest) = self.pages.len().checked_sub(1) {
             let beside = self
                 .pages
@@ -76,6 +80,7 @@ impl<F: FnMut(Vec<u8>, Vec<u8>)> OpenPages<'_, F> {
             self.pages
                 .push((way(&path, depth_of(self.pages.len())), Page::new()));
         }
+
         let slot = Slot::Bucket {
             hash: subtree(&leaves, depth),
             leaves: u8::try_from(leaves.len()).ok()?,
@@ -92,6 +97,7 @@ impl<F: FnMut(Vec<u8>, Vec<u8>)> OpenPages<'_, F> {
         let Some((at, mut page)) = self.pages.pop() else {
             return Hash::ZERO;
         };
+
         let depth = depth_of(self.pages.len());
         for position in (TOP..BOTTOM).rev() {
             let below = [page.slot(left(position)), page.slot(right(position))];
@@ -99,6 +105,7 @@ impl<F: FnMut(Vec<u8>, Vec<u8>)> OpenPages<'_, F> {
                 page.set(position, Slot::Inner(page.joined(position)));
             }
         }
+
         (self.each)(storage_key(self.domain, depth, &at), page.encode());
         if let Some((_, above)) = self.pages.last_mut() {
             above.set(

@@ -31,12 +31,14 @@ pub fn update(state: &dyn StateRead, changes: &mut ChangeSet) -> Result<Hash, St
             .or_default()
             .push((path_of(key), value.as_deref().map(value_hash)));
     }
+
     let mut roots: Vec<DomainRoot> =
         read(state, keyspace::DOMAIN_ROOTS)?.unwrap_or_else(empty_roots);
     for root in &mut roots {
         let Some(mut leaves) = by_domain.remove(&root.domain) else {
             continue;
         };
+
         leaves.sort_unstable_by_key(|(path, _)| *path);
         let mut writer = Writer {
             state,
@@ -48,6 +50,7 @@ pub fn update(state: &dyn StateRead, changes: &mut ChangeSet) -> Result<Hash, St
             .rebuild_page(Place::top(0, Hash::ZERO), before, &leaves)?
             .hash();
     }
+
     let state_root = join(&roots);
     changes.insert(keyspace::DOMAIN_ROOTS.to_vec(), Some(encode(&roots)));
     Ok(state_root)
@@ -164,6 +167,7 @@ impl Writer<'_> {
                 leaves: u8::try_from(leaves.len()).unwrap_or(u8::MAX),
             };
         }
+
         if place.position >= BOTTOM {
             let mut below = Page::new();
             let top = self.build(&mut below, Place::top(place.depth, place.at), leaves);
@@ -174,6 +178,7 @@ impl Writer<'_> {
             );
             return top;
         }
+
         let (to_left, to_right) = split(leaves, place.depth);
         for (child, leaves) in [(place.left(), to_left), (place.right(), to_right)] {
             let slot = self.build(page, child, leaves);
@@ -192,6 +197,7 @@ impl Writer<'_> {
         if to_left.saturating_add(to_right) > BUCKET {
             return Ok(Slot::Inner(page.joined(place.position)));
         }
+
         let mut leaves = Vec::with_capacity(BUCKET);
         for child in children {
             if let slot @ Slot::Bucket { .. } = page.slot(child.position) {

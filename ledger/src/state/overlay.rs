@@ -127,6 +127,7 @@ pub(crate) fn merged_scan(
             .into_iter()
             .map(|(key, value)| (key, Some(value)))
             .collect();
+
         for layer in layers {
             let range =
                 layer.range::<[u8], _>((Bound::Included(start.as_slice()), Bound::Unbounded));
@@ -146,14 +147,18 @@ pub(crate) fn merged_scan(
                     .map(|(key, value)| (key.clone(), value.clone())),
             );
         }
+
+        // Beyond the horizon, a source may have entries that have not been read yet.
         let known = merged
             .into_iter()
             .take_while(|(key, _)| horizon.as_ref().is_none_or(|last| key <= last));
         entries.extend(known.filter_map(|(key, value)| Some((key, value?))));
+
         let Some(last) = horizon else { break };
         start = [last.as_slice(), &[0]].concat();
         page = page.saturating_mul(2);
     }
+
     entries.truncate(limit);
     Ok(entries)
 }

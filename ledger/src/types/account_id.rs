@@ -117,6 +117,7 @@ impl FromStr for AccountId {
                 prefix: checked.hrp().to_string(),
             });
         }
+
         let data: Vec<u8> = checked.byte_iter().collect();
         let bytes = data.len();
         let bytes = <[u8; 20]>::try_from(data).map_err(|_| AddressError::Length {

@@ -176,6 +176,7 @@ pub fn decimal(text: &str, places: u8) -> Result<u64, DecimalError> {
     if decimals.len() > places {
         return Err(DecimalError::TooFine);
     }
+
     format!("{whole}{decimals:0<places$}")
         .parse()
         .map_err(|_| DecimalError::TooLarge)

@@ -64,6 +64,7 @@ impl FromStr for CarbonMass {
                 .map(|number| (number.trim_end(), *places))
         };
         let (number, places) = UNITS.iter().find_map(split).ok_or_else(form)?;
+
         decimal(number, places)
             .map(Self)
             .map_err(|error| match error {

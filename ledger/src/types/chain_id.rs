@@ -41,6 +41,7 @@ impl ChainId {
         if name.is_empty() || name.len() > MAX || !name.bytes().all(allowed) {
             return Err(refused());
         }
+
         let mut bytes = [0; MAX];
         for (to, from) in bytes.iter_mut().zip(name.bytes()) {
             *to = from;

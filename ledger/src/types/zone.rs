@@ -51,20 +51,23 @@ impl FromStr for Zone {
     type Err = ZoneError;
     fn from_str(text: &str) -> Result<Self, ZoneError> {
         let mut parts = text.split('-');
-        let is_country =
-            |part: &str| part.len() == 2 && part.bytes().all(|byte| byte.is_ascii_uppercase());
-        let is_area = |part: &str| {
-            !part.is_empty()
-                && part
-                    .bytes()
-                    .all(|byte| matches!(byte, b'A'..=b'Z' | b'0'..=b'9'))
-        };
         if text.len() <= BYTES_MAX && parts.next().is_some_and(is_country) && parts.all(is_area) {
             Ok(Self::padded(text))
         } else {
             Err(ZoneError(text.chars().take(40).collect()))
         }
     }
+}
+
+fn is_country(part: &str) -> bool {
+    part.len() == 2 && part.bytes().all(|byte| byte.is_ascii_uppercase())
+}
+
+fn is_area(part: &str) -> bool {
+    !part.is_empty()
+        && part
+            .bytes()
+            .all(|byte| matches!(byte, b'A'..=b'Z' | b'0'..=b'9'))
 }
 
 impl fmt::Display for Zone {

@@ -72,6 +72,8 @@ impl Accounts {
         ids.retain(|id| !self.places.contains_key(id));
         let keys: Vec<[u8; 21]> = ids.iter().map(keyspace::account).collect();
         let views: Vec<&[u8]> = keys.iter().map(<[u8; 21]>::as_slice).collect();
+
+        // Cache every account as absent, then fill in those that exist.
         let first = self.held.len();
         self.held
             .extend(ids.iter().map(|id| CachedAccount::new(*id, None)));
@@ -87,6 +89,7 @@ impl Accounts {
                 Err(error) => damaged = Err(error),
             }
         })?;
+
         self.places.extend(ids.into_iter().zip(first..));
         damaged
     }
@@ -168,6 +171,8 @@ impl Accounts {
             reason: "the account is missing from the cache".into(),
         };
         let held = self.held.get_mut(place).ok_or_else(lost)?;
+
+        // Only a transaction's first change to an account is recorded for undoing.
         if held.changed_by != Some(self.serial) {
             if undo {
                 self.undo

@@ -100,6 +100,7 @@ impl WorkingState<'_> {
             .checked_add(amount)
             .ok_or(Rejection::AmountOverflow)?;
         self.movements.record(id, Reason::Bonded, before, after);
+
         let totals = &mut self.globals_mut().totals;
         totals.balances = totals
             .balances
@@ -125,6 +126,7 @@ impl WorkingState<'_> {
             .ok_or(Rejection::AmountOverflow)?;
         account.balance = after;
         self.movements.record(id, Reason::Unbonded, before, after);
+
         let totals = &mut self.globals_mut().totals;
         totals.stakes = totals
             .stakes
@@ -155,6 +157,7 @@ impl WorkingState<'_> {
             .ok_or(Rejection::AmountOverflow)?;
         let balance = account.balance;
         self.movements.record(id, Reason::Slashed, balance, balance);
+
         let burned = amount
             .checked_sub(reward)
             .ok_or(Rejection::AmountOverflow)?;
@@ -167,6 +170,7 @@ impl WorkingState<'_> {
             .burned
             .checked_add(burned)
             .ok_or(Rejection::AmountOverflow)?;
+
         self.credit(to, reward, Reason::SlashReward)
     }
 }

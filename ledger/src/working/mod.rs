@@ -85,6 +85,7 @@ impl<'a> WorkingState<'a> {
             raw: ChangeSet::new(),
             globals,
         };
+
         let parameters: Parameters = read_or_corrupt(base, keyspace::PARAMETERS)?;
         let base_fee = read(base, keyspace::BASE_FEE)?
             .unwrap_or(BaseFee(0))
@@ -99,6 +100,7 @@ impl<'a> WorkingState<'a> {
             parameters,
             base_fee,
         };
+
         let tip = read_or_corrupt(base, keyspace::TIP)?;
         let opening = layer.globals.totals;
         Ok(Self {
@@ -294,6 +296,7 @@ impl<'a> WorkingState<'a> {
             &from,
             limit,
         )?;
+
         let record = |(key, value): &Entry| {
             let account = decode_record(key, key.strip_prefix(prefix).unwrap_or_default())?;
             Ok((account, decode_record(key, value)?))
@@ -397,9 +400,11 @@ impl<'a> WorkingState<'a> {
             balance,
         };
         let rest = balance.checked_sub(amount).ok_or_else(overdrawn)?;
+
         account.checkpoint(height, snapshots);
         account.balance = rest;
         self.movements.record(id, reason, balance, rest);
+
         let totals = &mut self.tx.globals.totals;
         totals.balances = totals.balances.checked_sub(amount).ok_or_else(overdrawn)?;
         Ok(())

@@ -112,6 +112,7 @@ impl Declare {
         let Self { what, evidence } = *self;
         let account = call.account;
         let key = DeclarationRecord::key(&account, &what);
+
         let needs_attestation = match what {
             Declaration::Region(region) => {
                 claim_region(working, &account, region)?;
@@ -148,6 +149,7 @@ impl Declare {
             }
             Declaration::Purpose(purpose) => purpose.needs_attestation(),
         };
+
         let in_force = !needs_attestation || working.kind().trusts_reports();
         if in_force {
             take_effect(working, &account, what)?;
@@ -163,6 +165,7 @@ impl Declare {
                 },
             );
         }
+
         Ok(Declared {
             account,
             what,
@@ -184,12 +187,14 @@ impl Attest {
             .filter(|record| record.what == what);
         let mut record =
             pending.ok_or(Rejection::Unknown(Missing::Declaration { account, what }))?;
+
         let endorsements = working.endorse(&mut record.attested_by, &call.account, &account)?;
         if endorsements.is_majority() {
             take_effect(working, &account, what)?;
         } else {
             working.write(key, &record);
         }
+
         Ok(Attested {
             account,
             what,
@@ -209,9 +214,11 @@ fn claim_region(
     if account.attested_region() == Some(region) {
         return Err(Rejection::AlreadyDone(Done::RegionAttested(region)).into());
     }
+
     account.region = Some(region);
     account.region_attested = false;
     working.reindex_volunteer(id)?;
+
     if working
         .read::<NodeId>(&index::node_of_account(id))?
         .is_some()

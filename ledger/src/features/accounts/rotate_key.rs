@@ -178,6 +178,7 @@ fn rotate_account(
     if working.kind().is_membership_closed() {
         return Err(Rejection::MemberKeyFixed.into());
     }
+
     within(Field::Keys, policy.keys.len() as u64, 1, MAX_KEYS as u64)?;
     within(
         Field::Threshold,
@@ -196,6 +197,7 @@ fn rotate_account(
     {
         return Err(Rejection::KeyOrder(*after).into());
     }
+
     let account = working.account_mut(&call.account)?;
     if account.policy.as_ref() == Some(policy) {
         return Err(in_force());
@@ -214,12 +216,15 @@ fn rotate_host(
     key: PublicKey,
 ) -> Result<HostKeyRotated, ExecError> {
     check_key(&key)?;
+
     let owned: Option<NodeId> = working.read(&index::node_of_account(&call.account))?;
     let id = owned.ok_or(Rejection::NodeMissing(call.account))?;
     let mut node: NodeRecord = working.must_read(&NodeRecord::key(id))?;
     if node.host_key == key {
         return Err(in_force());
     }
+
+    // The old key is kept for a while, so that rotating it does not escape slashing.
     let mut retired: RetiredHostKeys = working.read(&RetiredHostKeys::key(id))?.unwrap_or_default();
     retired.retire(
         node.host_key,
@@ -228,6 +233,7 @@ fn rotate_host(
         working.parameter(Parameter::UnbondingMs),
     )?;
     working.write(RetiredHostKeys::key(id), &retired);
+
     node.host_key = key;
     working.write(NodeRecord::key(id), &node);
     Ok(HostKeyRotated { node: id, key })
@@ -271,12 +277,14 @@ fn rotate_validator(
         &possession_hash(&working.chain.context, &call.account),
         &proof.signature,
     )?;
+
     if !working.kind().is_membership_closed() {
         return Ok(ValidatorKeyRotated {
             node: seats::replace_key(working, &call.account, key)?,
             key,
         });
     }
+
     let member = working.must_be_member(&call.account)?;
     let is_seated = working
         .chain
@@ -292,6 +300,7 @@ fn rotate_validator(
     {
         return Err(Rejection::AlreadyDone(Done::ValidatorKeyInUse(key)).into());
     }
+
     let node = member.node;
     working.write(
         members::MemberRecord::key(node),

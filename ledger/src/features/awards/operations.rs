@@ -114,6 +114,7 @@ impl EndorseAward {
         let id = self.0.id();
         let key = Award::key(&id);
         let due = Due::AwardDeadline(id);
+
         let mut award = match working.read::<Award>(&key)? {
             Some(award) if award.status == AwardStatus::Proposed => award,
             Some(_) => return Err(Rejection::AlreadyDone(Done::AwardDecided).into()),
@@ -128,8 +129,10 @@ impl EndorseAward {
                 }
             }
         };
+
         let endorsements = working.endorse(&mut award.reviewers, &call.account, &terms.to)?;
         working.must_not_be_jailed(&terms.to)?;
+
         let limit = Uftns(working.parameter(Parameter::AwardsPerPeriod));
         if terms.amount.is_zero() {
             return Err(Rejection::ZeroAmount.into());
@@ -142,6 +145,8 @@ impl EndorseAward {
             }
             .into());
         }
+
+        // A majority queues the award behind the timelock, during which guardians can cancel it.
         if endorsements.is_majority() {
             lock(working, &terms, limit)?;
             working.unschedule(award.deadline.planned, &due)?;
@@ -153,6 +158,7 @@ impl EndorseAward {
             );
             award.status = AwardStatus::Queued;
         }
+
         working.write(key, &award);
         let pays_at = endorsements.is_majority().then_some(award.deadline.planned);
         Ok(AwardEndorsed {
@@ -180,6 +186,7 @@ fn lock(working: &mut WorkingState<'_>, terms: &AwardTerms, limit: Uftns) -> Res
         }
         .into());
     }
+
     working.write(
         AwardPeriod::KEY.to_vec(),
         &AwardPeriod {
@@ -187,6 +194,7 @@ fn lock(working: &mut WorkingState<'_>, terms: &AwardTerms, limit: Uftns) -> Res
             queued: queued.saturating_add(needed),
         },
     );
+
     let fund = terms.fund(&mut working.globals_mut().totals);
     *fund = fund.checked_sub(needed).ok_or(Rejection::AwardUnfunded {
         needed,
@@ -209,6 +217,7 @@ impl CancelAward {
         if !award.is_pending() {
             return Err(Rejection::AlreadyDone(Done::AwardDecided).into());
         }
+
         let needed = guardians::add_signal(working, &mut award.guardians, &call.account)?;
         let signals = award.guardians.len() as u64;
         if signals < needed {
@@ -220,12 +229,14 @@ impl CancelAward {
                 returned: Uftns::ZERO,
             });
         }
+
         let returned = award.locked();
         working.uncount_locked(returned)?;
         let fund = award.terms.fund(&mut working.globals_mut().totals);
         *fund = fund
             .checked_add(returned)
             .ok_or(Rejection::AmountOverflow)?;
+
         working.unschedule(award.deadline.planned, &Due::AwardDeadline(self.award))?;
         working.write(
             key,
@@ -256,10 +267,12 @@ pub(crate) fn conclude(
     if !working.has_passed(award.deadline, &Due::AwardDeadline(*id)) {
         return Ok(());
     }
+
     if award.status == AwardStatus::Proposed {
         working.remove(key);
         return Ok(());
     }
+
     let AwardTerms { to, amount, .. } = award.terms;
     working.unlock(&to, amount, Reason::Award)?;
     working.write(

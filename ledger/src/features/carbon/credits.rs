@@ -128,6 +128,7 @@ impl RetireCredits {
             .checked_add(self.amount_ug)
             .ok_or(Rejection::AmountOverflow)?;
         working.write(CreditRecord::key(&call.account), &record);
+
         let mut totals = totals(working)?;
         totals.held_ug = totals.held_ug.saturating_sub(self.amount_ug);
         totals.retired_ug = totals
@@ -135,6 +136,7 @@ impl RetireCredits {
             .checked_add(self.amount_ug)
             .ok_or(Rejection::AmountOverflow)?;
         working.write(CreditTotals::KEY.to_vec(), &totals);
+
         Ok(CreditsRetired {
             amount_ug: self.amount_ug,
             retired_ug: record.retired_ug,

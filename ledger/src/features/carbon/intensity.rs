@@ -147,6 +147,7 @@ impl Intensity {
                 });
             }
         }
+
         Ok(match regions.intensities_mg_per_kwh.get(&zone.country()) {
             Some(&mg_per_kwh) => Self {
                 mg_per_kwh,

@@ -80,6 +80,7 @@ impl ReportIntensity {
             MAX_INTENSITY_MG_PER_KWH,
         )?;
         working.must_hold(ElectedRole::Oracle, &call.account)?;
+
         let key = IntensityRecord::key(self.zone);
         let now = working.now;
         let mut record: IntensityRecord = working.read(&key)?.unwrap_or_default();
@@ -90,10 +91,13 @@ impl ReportIntensity {
                 at: now,
             },
         );
+
+        // Only fresh reports of current oracles count.
         let oracles = working.holders(ElectedRole::Oracle)?;
         record.reports.retain(|oracle, report| {
             oracles.contains(oracle) && now.since_ms(report.at) <= FRESH_MS
         });
+
         let reports = record.reports.len() as u64;
         let table_mg_per_kwh = working.regions()?.intensity_mg_per_kwh(self.zone.country());
         let needs_majority = Defence::IntensityMajority.is_on();
@@ -109,6 +113,7 @@ impl ReportIntensity {
         } else {
             None
         };
+
         working.write(key, &record);
         Ok(IntensityReported {
             zone: self.zone,
@@ -135,12 +140,14 @@ fn update(
         .last()
         .filter(|last| hour.since_ms(last.hour) <= 24 * HOUR_MS);
     let previous = recent.map_or(table_mg_per_kwh, |last| last.mg_per_kwh);
+
     let mut values: Vec<u64> = record
         .reports
         .values()
         .map(|report| report.mg_per_kwh)
         .collect();
     values.sort_unstable();
+
     // The median of the reports alone would let a minority decide while others are silent. So the
     // value rises only to what a majority reports at least, and falls only to what a majority
     // reports at most.
@@ -148,6 +155,7 @@ fn update(
     let at_least = values.iter().rev().nth(rank).copied().unwrap_or(previous);
     let at_most = values.get(rank).copied().unwrap_or(previous);
     let median = previous.max(at_least).min(at_most);
+
     // Allow at least 10 g/kWh, so that an intensity near zero can rise again.
     let mg_per_kwh = median.clamp(previous >> 1, previous.saturating_mul(2).max(10_000));
     record.history.push(HourlyIntensity { hour, mg_per_kwh });

@@ -31,6 +31,7 @@ pub(crate) fn end_quarter(
     let share_ppm = working.parameter(Parameter::DividendTreasuryPpm);
     let quarter = working.globals().quarter;
     expire(working, quarter.number, events)?;
+
     let totals = &mut working.globals_mut().totals;
     // With no holders, the treasury keeps the funds.
     let pool = if quarter.low.is_zero() {
@@ -56,6 +57,7 @@ pub(crate) fn end_quarter(
             },
         );
     }
+
     let ends = quarter.ends.plus_ms(length_ms);
     let opening = working.opening();
     working.globals_mut().quarter = Quarter {
@@ -64,6 +66,7 @@ pub(crate) fn end_quarter(
         low: Uftns(opening.balances.0.saturating_add(opening.stakes.0)),
     };
     working.schedule(ends, &Due::QuarterEnds);
+
     events.push(DueEvent::QuarterEnded {
         quarter: quarter.number,
         pool,
@@ -91,6 +94,7 @@ fn expire(
     let Some(record) = working.read::<DividendRecord>(&key)? else {
         return Ok(());
     };
+
     let totals = &mut working.globals_mut().totals;
     totals.dividends = totals
         .dividends
@@ -100,6 +104,7 @@ fn expire(
         .treasury
         .checked_add(record.left)
         .ok_or(Rejection::AmountOverflow)?;
+
     working.remove(key);
     events.push(DueEvent::DividendLapsed {
         quarter,
@@ -114,6 +119,7 @@ pub(crate) fn settle(working: &mut WorkingState<'_>) -> Result<Vec<DueEvent>, Ex
     let mut events = Vec::new();
     let mut records = BTreeMap::new();
     let mut late = Vec::new();
+
     let (quarter, accounts) = working.changed_accounts();
     for (id, account) in accounts {
         if account.holding.quarter == quarter.number {
@@ -122,6 +128,8 @@ pub(crate) fn settle(working: &mut WorkingState<'_>) -> Result<Vec<DueEvent>, Ex
             late.push(*id)
         }
     }
+
+    // Sort the accounts, so that every node pays them in the same order.
     late.sort_unstable();
     for id in late {
         let Some(mut account) = working.account(&id)? else {
@@ -131,6 +139,7 @@ pub(crate) fn settle(working: &mut WorkingState<'_>) -> Result<Vec<DueEvent>, Ex
         update_minimums(&mut working.globals_mut().quarter, &mut account)?;
         *working.account_mut(&id)? = account;
     }
+
     for (quarter, record) in records {
         working.write(DividendRecord::key(quarter), &record);
     }
@@ -173,6 +182,7 @@ fn catch_up(
         quarter: now,
         low: before.weight(),
     };
+
     if !amount.is_zero() {
         working.save_voting_weight(account);
         let balance = account.balance;
@@ -182,6 +192,7 @@ fn catch_up(
         working
             .movements
             .record(id, Reason::Dividend, balance, account.balance);
+
         let totals = &mut working.globals_mut().totals;
         totals.dividends = totals
             .dividends
@@ -191,6 +202,7 @@ fn catch_up(
             .balances
             .checked_add(amount)
             .ok_or(Rejection::AmountOverflow)?;
+
         events.push(DueEvent::DividendPaid {
             account: *id,
             amount,

@@ -78,6 +78,7 @@ impl SignalEmergency {
             working.must_be_ahead(until, now.plus_ms(MAX_EMERGENCY_MS))?;
         }
         working.must_hold(ElectedRole::Oracle, &call.account)?;
+
         let oracles = working.holders(ElectedRole::Oracle)?;
         let mut record: EmergencyRecord = working.read(&key)?.unwrap_or_default();
         record
@@ -87,10 +88,12 @@ impl SignalEmergency {
             .signals
             .insert(call.account, self.until.unwrap_or(now));
         record.recount(working, &oracles, now);
+
         let emergency = record.0.get(&self.kind);
         let signals = emergency.map_or(0, |emergency| emergency.signals.len()) as u64;
         let until = emergency.and_then(|emergency| emergency.until);
         let needed = Emergency::signals_needed(working, oracles.len()) as u64;
+
         if record.0.is_empty() {
             working.remove(key);
         } else {

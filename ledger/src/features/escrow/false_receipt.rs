@@ -88,6 +88,7 @@ impl ProveFalseReceipt {
                 attestation.is_valid(&self.receipt.report, context, &validator.key)
             })
         });
+
         let found = attested.count() as u64;
         let quorum = if Defence::ProofQuorum.is_on() {
             validators.quorum() as u64
@@ -112,6 +113,8 @@ pub(crate) fn signer(
     let host: NodeRecord = working
         .read(&NodeRecord::key(report.host))?
         .ok_or(Rejection::UnknownNode(report.host))?;
+
+    // Retired keys count too, so that a host cannot escape by rotating its key.
     let retired: RetiredHostKeys = working
         .read(&RetiredHostKeys::key(host.id))?
         .unwrap_or_default();

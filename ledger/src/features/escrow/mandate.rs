@@ -105,6 +105,7 @@ impl Mandate {
         let policy = policy
             .or(single.as_ref())
             .ok_or(MandateFlaw::UnknownPolicy(payer))?;
+
         let message = self.terms.id(context);
         let mut last = None;
         // Keys must ascend and belong to the policy, so at most `MAX_KEYS` signatures are verified.
@@ -117,6 +118,7 @@ impl Mandate {
             }
             last = Some(key);
         }
+
         let found = self.signatures.len() as u64;
         let threshold = u64::from(policy.threshold);
         if found < threshold {

@@ -3,7 +3,7 @@
 use borsh::{BorshDeserialize, BorshSerialize};
 use serde::{Deserialize, Serialize};
 
-use super::{MAX_MANDATE_MS, Mandate};
+use super::{MAX_MANDATE_MS, Mandate, MandateTerms};
 use crate::records::Due;
 use crate::rejection::{MandateFlaw, Rejection};
 use crate::state::keyspace::key;
@@ -53,40 +53,24 @@ pub(crate) fn draw(
 ) -> Result<Hash, ExecError> {
     let terms = &mandate.terms;
     let context = working.chain.context;
-    let latest = working.now.plus_ms(MAX_MANDATE_MS);
-    let must = |holds: bool, flaw| {
-        if holds {
-            Ok(())
-        } else {
-            Err(Rejection::BadMandate(flaw))
-        }
-    };
-    must(
-        terms.spender == *spender,
-        MandateFlaw::Spender(terms.spender),
-    )?;
-    must(terms.task == *task, MandateFlaw::Task(terms.task))?;
-    must(
-        working.now < terms.expires,
-        MandateFlaw::Expired(terms.expires),
-    )?;
-    must(
-        terms.expires <= latest,
-        MandateFlaw::TooLong {
-            expires: terms.expires,
-            latest,
-        },
-    )?;
+    if let Some(flaw) = flaw_of(terms, spender, task, working.now) {
+        return Err(Rejection::BadMandate(flaw).into());
+    }
+
     let policy = working
         .account(&terms.payer)?
         .and_then(|account| account.policy);
     mandate
         .verify(&context, policy.as_ref())
         .map_err(Rejection::BadMandate)?;
+
     let id = terms.id(&context);
     let before: Option<MandateRecord> = working.read(&MandateRecord::key(&id))?;
     let may_be_deleted = before.is_none() && working.get(&closed_day_key(terms.expires))?.is_some();
-    must(!may_be_deleted, MandateFlaw::Expired(terms.expires))?;
+    if may_be_deleted {
+        return Err(Rejection::BadMandate(MandateFlaw::Expired(terms.expires)).into());
+    }
+
     let used = before.map_or(Uftns::ZERO, |record| record.used);
     let left = Uftns(terms.limit.0.saturating_sub(used.0));
     if amount > left {
@@ -97,6 +81,7 @@ pub(crate) fn draw(
         }
         .into());
     }
+
     let after = MandateRecord {
         used: Uftns(used.0.saturating_add(amount.0)),
         expires: terms.expires,
@@ -106,6 +91,28 @@ pub(crate) fn draw(
         working.schedule(terms.expires, &Due::MandateExpires(id));
     }
     Ok(id)
+}
+
+/// Returns why the terms do not let `spender` pay for `task` at time `now`, if they do not.
+fn flaw_of(
+    terms: &MandateTerms,
+    spender: &AccountId,
+    task: &Hash,
+    now: TimeMs,
+) -> Option<MandateFlaw> {
+    let expires = terms.expires;
+    let latest = now.plus_ms(MAX_MANDATE_MS);
+    if terms.spender != *spender {
+        Some(MandateFlaw::Spender(terms.spender))
+    } else if terms.task != *task {
+        Some(MandateFlaw::Task(terms.task))
+    } else if now >= expires {
+        Some(MandateFlaw::Expired(expires))
+    } else if expires > latest {
+        Some(MandateFlaw::TooLong { expires, latest })
+    } else {
+        None
+    }
 }
 
 /// Schedules the deletion of an expired mandate's record.

@@ -90,7 +90,10 @@ impl EscrowOpen {
         working.must_be_allowed(PolicyTarget::of_module(self.module))?;
         within(Field::Parts, u64::from(self.parts), 1, u64::from(MAX_PARTS))?;
         working.must_be_ahead(self.release_deadline, working.now.plus_ms(MAX_ESCROW_MS))?;
+
         let locked = self.total().ok_or(Rejection::AmountOverflow)?;
+
+        // With a mandate, the funds come from its payer, and the sender only manages the escrow.
         let opener = self
             .mandate
             .as_ref()
@@ -100,6 +103,7 @@ impl EscrowOpen {
         let mandate = self.mandate.as_ref().map(draw).transpose()?;
         let terms = self.terms(working, &opener)?;
         working.lock(&opener, locked, Reason::Escrow)?;
+
         let bytes = usize::try_from(self.parts.div_ceil(8)).unwrap_or(0);
         let escrow = Escrow {
             opener,

@@ -308,6 +308,7 @@ fn check_receipt(
     if !agent.capabilities.contains(capability) {
         return Err(Rejection::NotCapable { agent: agent.id }.into());
     }
+
     let host: NodeRecord = working.must_read(&NodeRecord::key(agent.node))?;
     check_thawed(working, &agent)?;
     if !receipt.is_signed_by_host(&host.host_key, &working.chain.context) {
@@ -332,6 +333,7 @@ fn check_part(
             time: working.now,
         });
     }
+
     if report.task != escrow.task {
         return Err(Rejection::WrongTask {
             found: report.task,
@@ -344,6 +346,7 @@ fn check_part(
             expected: escrow.module,
         });
     }
+
     if report.part >= escrow.parts {
         return Err(Rejection::UnknownPart {
             part: report.part,
@@ -353,6 +356,7 @@ fn check_part(
     if escrow.is_released(report.part) {
         return Err(Rejection::PartReleased(report.part));
     }
+
     if report.price > escrow.amount_per_part {
         return Err(Rejection::PriceAboveLimit {
             price: report.price,

@@ -109,6 +109,7 @@ pub fn verify_freeze_command(
         Operation::Thaw(thaw) => (thaw.scope, &thaw.reason, None),
         other => return Err(FreezeCommandError::OtherOperation(other.name())),
     };
+
     if now > tx.valid_until {
         return Err(FreezeCommandError::Expired {
             valid_until: tx.valid_until,
@@ -124,6 +125,7 @@ pub fn verify_freeze_command(
     if let Some(until) = until.filter(|until| *until > latest) {
         return Err(FreezeCommandError::TooLong { until, latest });
     }
+
     let hash = tx.signing_hash();
     let signatures = &order.signatures;
     let valid = operators.count_valid(&hash, signatures);
@@ -137,6 +139,7 @@ pub fn verify_freeze_command(
     {
         return Err(FreezeCommandError::BadSignature);
     }
+
     let signers = signatures.iter().map(|keyed| keyed.key).collect();
     Ok(FreezeCommand {
         id: tx.id(),

@@ -104,6 +104,7 @@ impl Freeze {
         check_reason(&self.reason)?;
         working.must_know_scope(&self.scope)?;
         working.must_not_be_barred(self.scope)?;
+
         let deadline = self.until;
         let time = working.now;
         let latest = working.now.plus_ms(MAX_FREEZE_MS);
@@ -113,6 +114,7 @@ impl Freeze {
         if deadline > latest {
             return Err(Rejection::DeadlineTooFar { deadline, latest }.into());
         }
+
         let scope = self.scope;
         let until = self.until;
         working.impose_freeze(FreezeRecord {

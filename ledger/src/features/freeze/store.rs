@@ -105,12 +105,14 @@ impl WorkingState<'_> {
             }
             self.write(key, &freezes);
         }
+
         for (key, value) in self.scan(FreezeBar::PREFIX, usize::MAX)? {
             let bar: FreezeBar = decode_record(&key, &value)?;
             let until = leap.shift(bar.until);
             self.schedule(until.plus_ms(MAX_FREEZE_MS), &Due::FreezeEnds(bar.scope));
             self.write(key, &FreezeBar { until, ..bar });
         }
+
         let globals = self.globals_mut();
         globals.frozen_since = globals.frozen_since.map(|since| leap.shift(since));
         Ok(())

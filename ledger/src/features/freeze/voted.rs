@@ -143,6 +143,8 @@ pub(crate) fn thaw(
     if *scope == Scope::Global {
         working.lift_freezes_everywhere(|_| true)?;
     }
+
+    // A bar is only ever extended.
     let until = now.plus_ms(bar_ms);
     let key = FreezeBar::key(scope);
     if working
@@ -159,6 +161,7 @@ pub(crate) fn thaw(
         );
         working.schedule(until.plus_ms(MAX_FREEZE_MS), &Due::FreezeEnds(*scope));
     }
+
     let left_ms = left_ms.filter(|left_ms| *left_ms > 0);
     Ok(left_ms.map(|duration_ms| FreezeChange {
         scope: *scope,

@@ -75,6 +75,7 @@ impl Parameters {
                 });
             }
         }
+
         // Each row is a parameter, its minimum, and the parameter that sets this minimum.
         let minimums = [
             (

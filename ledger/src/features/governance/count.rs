@@ -138,6 +138,7 @@ impl Count {
             self.last = self.path.pop().map(|(account, _)| account);
             return Ok(());
         };
+
         // Ignore delegations from after the vote. Otherwise an account could move ahead of the walk
         // and count twice.
         if since >= proposal.voting_ends

@@ -110,6 +110,7 @@ impl DelegateVotes {
         {
             return Err(Rejection::Unknown(Missing::Delegate(to)).into());
         }
+
         let me = call.account;
         let now = working.now;
         let before: Delegations = working.read(&Delegations::key(&me))?.unwrap_or_default();
@@ -130,6 +131,7 @@ impl DelegateVotes {
                 working.write(index_key(topic, to), &now);
             }
         }
+
         if self.to.is_none() && after == before {
             return Err(Rejection::Unknown(Missing::Delegation).into());
         }
@@ -138,6 +140,7 @@ impl DelegateVotes {
         } else {
             working.write(Delegations::key(&me), &after);
         }
+
         Ok(VotesDelegated {
             to: self.to,
             topic: self.topic,

@@ -18,6 +18,7 @@ pub(crate) fn open(
     else {
         return Ok(());
     };
+
     let (title, kind) = match office {
         Office::Role(role, account) => (
             format!("Re-elect {role} {account}"),
@@ -40,6 +41,7 @@ pub(crate) fn open(
             )
         }
     };
+
     let description =
         format!("The current term ends at {until}. Any account may propose another candidate.");
     let proposal = match (Propose {
@@ -53,6 +55,7 @@ pub(crate) fn open(
         Err(ExecError::Rejected(_)) => return Ok(()),
         Err(error) => return Err(error),
     };
+
     events.push(DueEvent::Proposal {
         proposal: proposal.id,
         status: proposal.status,

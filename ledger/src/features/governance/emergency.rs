@@ -101,6 +101,7 @@ impl EnactProposal {
             Act::Freeze(freeze) => freeze.check_enact(working)?,
             Act::Deny(denial) => denial.check_enact(working)?,
         }
+
         let signalled = guardians::signal(working, &mut proposal, &call.account)?;
         if signalled.is_reached() {
             match &act {
@@ -111,6 +112,7 @@ impl EnactProposal {
             }
             proposal.track = Track::Emergency;
         }
+
         working.store_proposal(&proposal);
         Ok(signalled)
     }

@@ -95,12 +95,15 @@ pub(crate) fn on_rewind(working: &mut WorkingState<'_>) -> Result<(), StateError
     for (id, _) in lifecycle::unsettled(working, MAX_UPDATED)? {
         proposals.push(working.must_read(&Proposal::key(id))?);
     }
+
     let admissions = members.iter_mut().map(|member| &mut member.joined);
     let openings = proposals.iter_mut().map(|proposal| &mut proposal.opened_at);
     let mut by_time: BTreeMap<TimeMs, Vec<&mut TimeMs>> = BTreeMap::new();
     for stamp in admissions.chain(openings) {
         by_time.entry(*stamp).or_default().push(stamp);
     }
+
+    // From the latest to the earliest, move each distinct time before its successor.
     let mut moved = working.now;
     for (time, stamps) in by_time.into_iter().rev() {
         moved = time.min(TimeMs(moved.0.saturating_sub(1)));
@@ -108,6 +111,7 @@ pub(crate) fn on_rewind(working: &mut WorkingState<'_>) -> Result<(), StateError
             *stamp = moved;
         }
     }
+
     for member in &members {
         working.write(MemberRecord::key(member.node), member);
     }

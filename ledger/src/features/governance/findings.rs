@@ -112,6 +112,7 @@ impl AttachFinding {
             MAX_FINDING_BYTES as u64,
         )?;
         working.must_hold(ElectedRole::Reviewer, &call.account)?;
+
         let Self {
             proposal,
             assessment,
@@ -120,6 +121,7 @@ impl AttachFinding {
         if working.proposal(proposal)?.status.is_settled() {
             return Err(Rejection::AlreadyDone(Done::ProposalSettled(proposal)).into());
         }
+
         let finding = Finding {
             assessment,
             text: self.text.clone(),

@@ -72,6 +72,7 @@ impl CancelProposal {
         if !proposal.kind.is_cancelable() {
             return Err(Rejection::NotCancelable(proposal.id).into());
         }
+
         let signalled = signal(working, &mut proposal, &call.account)?;
         if signalled.is_reached() {
             lifecycle::settle(
@@ -116,6 +117,7 @@ pub(crate) fn add_signal(
     let is_new = signals.insert(*guardian);
     let needed = (guardians.len() as u64).saturating_mul(2).div_ceil(3);
     let is_reached = signals.len() as u64 >= needed;
+
     // A repeated signal is useful only if other guardians have left since, so that fewer signals
     // are needed.
     if !is_new && !is_reached {

@@ -25,15 +25,18 @@ pub(super) fn open(working: &mut WorkingState<'_>, proposal: &Proposal) -> Resul
         .checked_add(proposal.deposit)
         .ok_or(Rejection::AmountOverflow)?;
     globals.counters.next_proposal = proposal.id.next();
+
     let oldest = globals
         .snapshots
         .map_or(proposal.snapshot, |(oldest, _)| oldest);
     globals.snapshots = Some((oldest, proposal.snapshot));
+
     working.store_proposal(proposal);
     working.write(
         Proposal::unsettled_key(proposal.id),
         &(proposal.id, proposal.snapshot),
     );
+
     working.schedule(interim_count_at(proposal), &Due::InterimCount(proposal.id));
     working.schedule(proposal.voting_ends, &Due::VotingEnds(proposal.id));
     Ok(())
@@ -45,6 +48,7 @@ pub(crate) fn update_snapshots(working: &mut WorkingState<'_>) -> Result<(), Sta
     let Some((_, newest)) = working.globals().snapshots else {
         return Ok(());
     };
+
     let oldest = unsettled(working, 1)?
         .first()
         .map(|(_, snapshot)| *snapshot);
@@ -52,12 +56,15 @@ pub(crate) fn update_snapshots(working: &mut WorkingState<'_>) -> Result<(), Sta
     if newest != working.height {
         return Ok(());
     }
+
     let globals = working.globals();
     let total_power = if working.kind().is_membership_closed() {
         equal_votes::electorate(working)?
     } else {
         globals.totals.voting_power().0
     };
+
+    // This block's proposals have the highest ids.
     for id in (1..globals.counters.next_proposal.0).rev().map(ProposalId) {
         let proposal: Proposal = working.must_read(&Proposal::key(id))?;
         if proposal.snapshot != working.height {
@@ -109,14 +116,18 @@ pub(crate) fn count_final(
     if proposal.status != ProposalStatus::Active || working.now < proposal.voting_ends {
         return Ok(());
     }
+
     let Some(tally) = Count::resume(working, &proposal, Stage::Final)? else {
         working.schedule(working.now.plus_ms(1), &Due::VotingEnds(id));
         return Ok(());
     };
+
     // An interim count that is still unfinished cannot rule out a swing.
     if proposal.is_extended || proposal.was_passing == Some(proposal.verdict(&tally).is_ok()) {
         return decide(working, &mut proposal, tally, events);
     }
+
+    // The result has swung since the interim count, so the vote is extended, once.
     proposal.is_extended = true;
     proposal.voting_ends = working.now.plus_ms(proposal.rules.extension_ms());
     working.schedule(proposal.voting_ends, &Due::VotingEnds(id));
@@ -137,10 +148,12 @@ fn decide(
         proposal.deposit
     };
     release_deposit(working, proposal, forfeited)?;
+
     let verdict = proposal.verdict(&tally);
     if proposal.track == Track::Emergency {
         emergency::settle(working, proposal, verdict.is_ok())?;
     }
+
     match verdict {
         Err(reason) => settle(
             working,
@@ -188,6 +201,7 @@ pub(crate) fn execute(
         queue(working, &mut proposal, working.now.plus_ms(wait_ms));
         return Ok(());
     }
+
     let checked = refresh_election(working, &mut proposal)
         .and_then(|()| equal_votes::check_proposer(working, &proposal))
         .and_then(|()| proposal.kind.check(working));

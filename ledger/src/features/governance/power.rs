@@ -55,6 +55,7 @@ pub(super) fn bonus_ppm(
     if max_bonus_ppm(working, proposal) == 0 || working.jailed_until(voter)?.is_some() {
         return Ok(0);
     }
+
     let mut holds_office = working
         .chain
         .validators
@@ -64,6 +65,7 @@ pub(super) fn bonus_ppm(
     for role in ElectedRole::ALL {
         holds_office = holds_office || working.holds(*role, voter)?;
     }
+
     let days = match working.read::<NodeId>(&index::node_of_account(voter))? {
         Some(node) => working
             .read::<NodeRecord>(&NodeRecord::key(node))?
@@ -73,6 +75,7 @@ pub(super) fn bonus_ppm(
     let service_ppm = SERVICE_BONUS_PPM
         .saturating_mul(days.into())
         .div_euclid(REPUTATION_DAYS.into());
+
     let role_factor_ppm = if holds_office { ROLE_FACTOR_PPM } else { PPM };
     Ok(share(PPM.saturating_add(service_ppm), role_factor_ppm).saturating_sub(PPM))
 }

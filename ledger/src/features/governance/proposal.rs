@@ -83,6 +83,7 @@ impl Proposal {
         let with_bonus = |power: u64, bonus: u64| u128::from(power).saturating_add(bonus.into());
         let yes = with_bonus(tally.yes, tally.yes_bonus);
         let no = with_bonus(tally.no, tally.no_bonus);
+
         if tally.turnout() < self.quorum() {
             Err(FailureReason::NoQuorum)
         } else if yes <= no {

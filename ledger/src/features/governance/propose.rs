@@ -152,10 +152,12 @@ impl Propose {
         if let Some(deadline) = self.not_before.filter(|time| *time > latest) {
             return Err(Rejection::DeadlineTooFar { deadline, latest }.into());
         }
+
         let mut proposal = self.draft(working)?;
         proposal.proposer = Some(call.account);
         equal_votes::check_proposer(working, &proposal)?;
         equal_votes::check_room(working, &call.account)?;
+
         proposal.deposit = self.deposit(working, &call.account)?;
         working.debit(&call.account, proposal.deposit, Reason::Deposit)?;
         lifecycle::open(working, &proposal)?;
@@ -246,6 +248,8 @@ impl WithdrawProposal {
             }
             .into());
         }
+
+        // Withdrawing during the vote costs half of the deposit.
         let mut forfeited = Uftns::ZERO;
         if proposal.status != ProposalStatus::Queued {
             proposal.must_be_open(working.now)?;
@@ -254,6 +258,7 @@ impl WithdrawProposal {
             lifecycle::unschedule(working, &proposal);
             proposal.voting_ends = working.now;
         }
+
         lifecycle::settle(
             working,
             &mut proposal,

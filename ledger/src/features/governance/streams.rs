@@ -85,6 +85,7 @@ pub(crate) fn shift(working: &mut WorkingState<'_>, leap: Leap) -> Result<(), St
         let Some(mut record) = working.read::<StreamRecord>(&key)? else {
             continue;
         };
+
         leap.reschedule(working, at, &due)?;
         record.next_at = leap.shift(record.next_at);
         working.write(key, &record);

@@ -130,6 +130,7 @@ pub(crate) fn next_term(
     if working.kind().is_membership_closed() {
         return Ok(TermRecord::unlimited(now));
     }
+
     let other_ends = other_ends(working, office)?;
     let first = TermRecord::staggered(
         now,
@@ -140,6 +141,8 @@ pub(crate) fn next_term(
     let Some(last) = working.read::<TermRecord>(&TermRecord::key(office))? else {
         return Ok(first);
     };
+
+    // After a full term out of office, the count of consecutive terms starts again.
     let term_ms = parameters.get(Parameter::TermMs);
     let is_seated =
         matches!(office, Office::Validator(node) if working.chain.validators.get(node).is_some());
@@ -148,10 +151,12 @@ pub(crate) fn next_term(
     if now >= eligible_at {
         return Ok(first);
     }
+
     let max = parameters.get(Parameter::MaxConsecutiveTerms);
     if u64::from(last.consecutive) >= max {
         return Err(Rejection::TermLimit { max, eligible_at }.into());
     }
+
     let consecutive = last.consecutive.saturating_add(1);
     match last.election_at {
         Some(from) if now < from => Err(Rejection::InOffice {
@@ -274,6 +279,7 @@ pub(crate) fn follow_validators(working: &mut WorkingState<'_>) -> Result<(), Ex
         .iter()
         .map(|seat| seat.node)
         .collect();
+
     for (key, value) in working.scan(TermRecord::VALIDATORS, usize::MAX)? {
         let id = key.strip_prefix(TermRecord::VALIDATORS).unwrap_or_default();
         let node = NodeId(u64::from_be_bytes(decode_record(&key, id)?));
@@ -285,6 +291,7 @@ pub(crate) fn follow_validators(working: &mut WorkingState<'_>) -> Result<(), Ex
             end(working, Office::Validator(node))?;
         }
     }
+
     for office in seated.into_iter().map(Office::Validator) {
         if working.get(&TermRecord::key(office))?.is_none() {
             begin(working, office)?;

@@ -79,18 +79,22 @@ impl Vote {
             0,
             MAX_VOTE_REASON_BYTES as u64,
         )?;
+
         let mut proposal = working.proposal(self.proposal)?;
         let voter = &call.account;
         proposal.must_be_open(working.now)?;
         if working.height <= proposal.snapshot {
             return Err(Rejection::VotingNotStarted(self.proposal).into());
         }
+
+        // An account without power of its own may still vote for its delegators.
         let own = power::own(working, &proposal, voter)?;
         if own == 0
             && delegation::next_delegator(working, proposal.kind.topic(), voter, None)?.is_none()
         {
             return Err(Rejection::NoVotingPower(*voter).into());
         }
+
         let key = VoteRecord::key(self.proposal, voter);
         // Keep the bonus of the first vote, so that voting again changes only the choice.
         let bonus_ppm = match working.read::<VoteRecord>(&key)? {
@@ -105,6 +109,7 @@ impl Vote {
                 bonus_ppm,
             },
         );
+
         early_end::after_vote(working, &mut proposal, voter, own)?;
         Ok(Voted {
             proposal: self.proposal,

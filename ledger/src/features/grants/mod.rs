@@ -95,6 +95,7 @@ fn draw(working: &mut WorkingState<'_>, wanted: Uftns) -> Result<Uftns, ExecErro
             .parameter(Parameter::GrantsPerPeriod)
             .saturating_sub(before.0),
     );
+
     let treasury = &mut working.globals_mut().totals.treasury;
     let amount = wanted.min(below_cap).min(*treasury);
     if !amount.is_zero() {

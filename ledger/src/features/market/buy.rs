@@ -73,6 +73,8 @@ impl Buy {
         let buyer = call.account;
         let mut listing = working.listing(&id)?;
         let deliver_to = self.delivery(working, &listing)?;
+
+        // A buyer that already owns the item only changes where it is delivered, and pays nothing.
         let key = Purchase::key(&buyer, &id);
         if let Some(owned) = working
             .read::<Purchase>(&key)?
@@ -91,6 +93,7 @@ impl Buy {
                 fee: Uftns::ZERO,
             });
         }
+
         self.check(&listing, call)?;
         let (price, fee) = listing
             .cost(self.quantity, &working.chain.parameters)
@@ -102,10 +105,12 @@ impl Buy {
             Reason::Purchase,
         )?;
         working.add_to_treasury(fee)?;
+
         if listing.item == Item::Credits {
             transfer(working, &listing.seller, &buyer, self.quantity)?;
         }
         distribute(working, &mut listing, price, Reason::Sale, 1)?;
+
         listing.terms.stock = listing.terms.stock.saturating_sub(self.quantity);
         listing.is_open = listing.terms.stock > 0 || !listing.item.is_divisible();
         let purchase = purchase_after(working, (&id, &mut listing), &buyer, price, fee)?;
@@ -117,6 +122,7 @@ impl Buy {
             },
         );
         working.write(Listing::key(&id), &listing);
+
         Ok(Bought {
             listing: id,
             price,

@@ -127,15 +127,6 @@ impl Listing {
     /// Returns the price of `quantity` and the market fee on top of it, both rounded up. Returns
     /// `None` on overflow.
     pub fn cost(&self, quantity: u64, parameters: &Parameters) -> Option<(Uftns, Uftns)> {
-        let millionths = |amount: Uftns, count: u64| {
-            u64::try_from(
-                u128::from(amount.0)
-                    .checked_mul(count.into())?
-                    .div_ceil(1_000_000),
-            )
-            .ok()
-            .map(Uftns)
-        };
         let price = match self.item {
             Item::Credits => millionths(self.terms.price, quantity)?,
             _ if !Defence::FreeContent.is_on() => self.terms.price,
@@ -146,6 +137,12 @@ impl Listing {
             millionths(price, parameters.get(Parameter::MarketFeePpm))?,
         ))
     }
+}
+
+/// Returns `count` millionths of `amount`, rounded up, or `None` on overflow.
+fn millionths(amount: Uftns, count: u64) -> Option<Uftns> {
+    let product = u128::from(amount.0).checked_mul(count.into())?;
+    u64::try_from(product.div_ceil(1_000_000)).ok().map(Uftns)
 }
 
 impl WorkingState<'_> {

@@ -147,6 +147,7 @@ impl Publish {
         let before: Option<Listing> = working.read(&Listing::key(&id))?;
         self.check_terms(before.as_ref())?;
         self.check_seller(working, &call.account)?;
+
         let terms = self.terms.clone();
         let (listing, paid) = match before {
             Some(before) => {
@@ -177,6 +178,7 @@ impl Publish {
                 )
             }
         };
+
         model_name::take(working, &id, &listing)?;
         working.pay_treasury(&call.account, paid, Reason::Registration)?;
         working.write(Listing::key(&id), &listing);
@@ -201,6 +203,7 @@ impl Publish {
             0,
             MAX_LISTING_ABOUT_BYTES,
         )?;
+
         let max_if = |applies: bool, max: u64| if applies { max } else { 0 };
         let is_divisible = item.is_divisible();
         within(
@@ -209,6 +212,7 @@ impl Publish {
             is_divisible.into(),
             max_if(is_divisible, u64::MAX),
         )?;
+
         // Only what the ledger itself hands over has a price. It cannot see whether a seller
         // delivers a blob.
         let has_price = is_divisible || !Defence::FreeContent.is_on();
@@ -218,6 +222,7 @@ impl Publish {
             is_divisible.into(),
             max_if(has_price, u64::MAX),
         )?;
+
         // A program's buyers and a model's hosts pay without being asked again, so the royalty must
         // not rise.
         let max_royalty_ppm =
@@ -231,6 +236,7 @@ impl Publish {
                 max_royalty_ppm,
             ),
         )?;
+
         let may_have_parents = before.is_none() && item.content().is_some();
         within(
             Field::Parents,
@@ -278,10 +284,13 @@ impl Publish {
             None if payee.ppm > 0 => payees.push(payee),
             None => {}
         };
+
         for parent in &self.parents {
             within(Field::ParentShare, parent.ppm.into(), 1, MAX_PARENTS_PPM)?;
             total_ppm = total_ppm.saturating_add(parent.ppm.into());
             let listing = working.listing(&parent.listing)?;
+
+            // The parent's own payees get their share of the parent's share.
             let mut rest = parent.ppm;
             for ancestor in listing.payees {
                 let ppm = u64::from(parent.ppm)
@@ -297,6 +306,7 @@ impl Publish {
                 ppm: rest,
             });
         }
+
         within(Field::ParentShares, total_ppm, 0, MAX_PARENTS_PPM)?;
         within(Field::Ancestors, payees.len() as u64, 0, MAX_PAYEES)?;
         Ok(payees)

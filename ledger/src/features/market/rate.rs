@@ -61,11 +61,13 @@ impl Rate {
     ) -> Result<Rated, ExecError> {
         let Self { listing: id, stars } = *self;
         within(Field::Stars, stars.into(), 1, 5)?;
+
         let listing = working.listing(&id)?;
         let key = Purchase::key(&call.account, &id);
         let purchase: Purchase = working
             .read(&key)?
             .ok_or(Rejection::Unknown(Missing::Purchase(call.account)))?;
+
         let (listing, purchase) =
             with_rating(listing, purchase, stars).ok_or(Rejection::AmountOverflow)?;
         working.write(key, &purchase);

@@ -114,6 +114,7 @@ pub(super) fn distribute(
         working.write(Listing::key(&payee.listing), &ancestor);
         working.credit(&payee.account, share, Reason::Royalty)?;
     }
+
     listing.impact.earned = listing.impact.earned.saturating_add(rest);
     working.credit(&listing.seller, rest, seller_reason)
 }

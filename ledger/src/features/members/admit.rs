@@ -187,6 +187,7 @@ impl AdmitMember {
             .into());
         }
         application.check_keys(&members)?;
+
         let Application {
             account_key,
             validator_key,
@@ -195,6 +196,7 @@ impl AdmitMember {
         let message = application.message(&working.chain.context);
         check_possession(&account_key, &message, &self.account_signature)?;
         check_possession(&validator_key, &message, &self.validator_signature)?;
+
         let policy = KeyPolicy::single(account_key);
         // Only a former member's account has a policy. It must not regain the access that hosts
         // have granted to it.
@@ -206,6 +208,7 @@ impl AdmitMember {
         {
             return Err(Rejection::AlreadyDone(Done::KeyRetired(account_key)).into());
         }
+
         let record = create_node(working, account, &application.node, true)?;
         let node = record.id;
         let name = application.free_name(&members);
@@ -222,12 +225,14 @@ impl AdmitMember {
             is_temporary: invitation.role == InvitedRole::Temporary,
         };
         working.write(MemberRecord::key(node), &member);
+
         invitation.uses_left = invitation.uses_left.saturating_sub(1);
         invitation.admitted.push(node);
         working.write(InvitationRecord::key(&self.invitation), &invitation);
         if invitation.role == InvitedRole::Operator {
             add_operator(working, account_key)?;
         }
+
         Ok(MemberAdmitted { node, name })
     }
 
@@ -243,12 +248,14 @@ impl AdmitMember {
         if !verify(&self.invitation, message.as_bytes(), &self.signature) {
             return Err(Rejection::BadApplication.into());
         }
+
         // This check precedes the next two, so an applicant that retries after a lost answer learns
         // that it succeeded.
         let account = self.application.account();
         if let Some(member) = members.iter().find(|member| member.account == account) {
             return Err(Rejection::AlreadyMember(member.node).into());
         }
+
         if invitation.uses_left == 0 {
             return Err(Rejection::InvitationUsedUp.into());
         }

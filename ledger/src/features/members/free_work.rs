@@ -110,6 +110,7 @@ impl RecordFreeWork {
             intensity_mg_per_kwh: reading,
             ..
         } = *self;
+
         let usage: Usage = working.read(&Usage::key(&sender))?.unwrap_or_default();
         within(
             Field::Batch,
@@ -130,6 +131,7 @@ impl RecordFreeWork {
             0,
             Self::MG_PER_KWH_MAX,
         )?;
+
         let host: NodeRecord = match working.read(&NodeRecord::key(self.host))? {
             Some(host) => host,
             None => working
@@ -152,6 +154,7 @@ impl RecordFreeWork {
             energy_mj,
             carbon_ug: footprint.carbon_ug,
         };
+
         working.write(
             Usage::key(&sender),
             &Usage {
@@ -163,6 +166,7 @@ impl RecordFreeWork {
         if let Some(listing) = &self.model {
             pay_model_calls(working, listing, parts, &host.account, Uftns::ZERO)?;
         }
+
         Ok(FreeWorkRecorded {
             host: host.id,
             parts,

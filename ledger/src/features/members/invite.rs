@@ -114,6 +114,7 @@ impl CreateInvitation {
             1,
             role.uses_max().into(),
         )?;
+
         let time = working.now;
         let latest = working.now.plus_ms(MAX_INVITATION_MS);
         if expires <= time {
@@ -130,12 +131,14 @@ impl CreateInvitation {
             }
             .into());
         }
+
         if !key.is_valid() {
             return Err(Rejection::BadKey(key).into());
         }
         if working.get(&InvitationRecord::key(&key))?.is_some() {
             return Err(Rejection::AlreadyDone(Done::InvitationExists).into());
         }
+
         make_room(working)?;
         let record = InvitationRecord {
             key,
@@ -206,6 +209,7 @@ fn make_room(working: &mut WorkingState<'_>) -> Result<(), ExecError> {
     if all.len() < MAX_INVITATIONS {
         return Ok(());
     }
+
     let full = Rejection::TooMany {
         what: Limit::Invitations,
         found: all.len() as u64,

@@ -54,6 +54,7 @@ pub(crate) fn check_operator_keys(
     {
         return Err(Rejection::TemporaryMember(member.node).into());
     }
+
     let is_member = |key: &PublicKey| {
         members
             .iter()
@@ -77,6 +78,7 @@ pub(crate) fn revoke_invitations_except(
             .iter()
             .any(|it| it.node == *node && keys.contains(&it.account_key))
     };
+
     for invitation in working.invitations()? {
         let admits_operators = invitation.role == InvitedRole::Operator && invitation.uses_left > 0;
         if !is_operator(&invitation.issuer)

@@ -69,15 +69,20 @@ impl RemoveMember {
         let node = self.node;
         let sender = working.must_be_member(&call.account)?.node;
         let member: Option<MemberRecord> = working.read(&MemberRecord::key(node))?;
+
+        // A member may leave, and a validator may evict a temporary member. Any other removal needs
+        // an operator.
         let is_temporary = member.as_ref().is_some_and(|member| member.is_temporary);
         let is_eviction = is_temporary && working.chain.validators.get(sender).is_some();
         if sender != node && !is_eviction {
             working.must_be_operator(&call.account)?;
         }
+
         let mut member = member.ok_or(Rejection::UnknownNode(node))?;
         if member.is_leaving {
             return Err(Rejection::AlreadyDone(Done::MemberLeaving(node)).into());
         }
+
         let others: Vec<_> = working
             .members()?
             .into_iter()
@@ -89,6 +94,8 @@ impl RemoveMember {
         if !others.iter().any(|other| working.is_operator(other)) {
             return Err(Rejection::LastOperator(node).into());
         }
+
+        // A validator stays a member until it has lost its seat.
         let is_leaving = is_seated(working, node)?;
         if is_leaving {
             revoke_rights(working, &member)?;
@@ -97,6 +104,7 @@ impl RemoveMember {
         } else {
             expel(working, node)?;
         }
+
         Ok(MemberRemoved {
             node,
             name: member.name,
@@ -111,11 +119,13 @@ fn expel(working: &mut WorkingState<'_>, node: NodeId) -> Result<(), ExecError> 
     let member: MemberRecord = working
         .read(&MemberRecord::key(node))?
         .ok_or(Rejection::UnknownNode(node))?;
+
     // The removed node receives no more blocks. With this record, any member can tell it why.
     let record: NodeRecord = working.must_read(&NodeRecord::key(node))?;
     working.write(index::removed_transport(&record.transport_key), &node);
     leave::remove(working, node)?;
     working.remove(MemberRecord::key(node));
+
     if member.is_temporary {
         return retire_temporary(working, record);
     }

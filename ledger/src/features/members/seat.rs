@@ -96,6 +96,7 @@ impl SeatValidators {
             }
             .into());
         }
+
         let is_by_operator = working.is_operator(&sender);
         let mut next = ValidatorSet::default();
         for &node in &self.validators {
@@ -117,6 +118,7 @@ impl SeatValidators {
                 account: member.account,
             });
         }
+
         if seats::is_changing(working)? {
             return Err(Rejection::AlreadyDone(Done::ValidatorsChanging).into());
         }
@@ -129,6 +131,7 @@ impl SeatValidators {
         {
             return Err(Rejection::NotOperator(sender.node).into());
         }
+
         working.write(keyspace::NEXT_VALIDATORS.to_vec(), &next);
         Ok(ValidatorsSeated {
             epoch: working.chain.epoch.next(),

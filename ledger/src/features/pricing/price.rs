@@ -73,6 +73,7 @@ pub fn price(input: &PriceInput) -> Price {
         .share(terms.royalty_ppm)
         .min(reserve.saturating_sub(premium));
     let carbon = carbon_due.min(reserve.saturating_sub(premium).saturating_sub(royalty));
+
     Price {
         base,
         carbon,

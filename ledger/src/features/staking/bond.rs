@@ -141,6 +141,7 @@ impl Unbond {
         {
             return Err(Rejection::StillSeated(node).into());
         }
+
         let key = BondRecord::key(&call.account);
         let mut record: BondRecord = working.read(&key)?.unwrap_or_default();
         let bonded = record.bonded.get(&self.role).copied().unwrap_or_default();
@@ -161,11 +162,13 @@ impl Unbond {
             }
             .into());
         }
+
         if rest.is_zero() {
             record.bonded.remove(&self.role);
         } else {
             record.bonded.insert(self.role, rest);
         }
+
         let until = working
             .now
             .plus_ms(working.parameter(Parameter::UnbondingMs));
@@ -176,6 +179,7 @@ impl Unbond {
             until: deadline,
         });
         working.write(key, &record);
+
         Ok(UnbondingBegan {
             role: self.role,
             amount: self.amount,
@@ -203,6 +207,7 @@ pub(crate) fn release(
         // The stake was slashed or released by another entry, or a freeze has postponed it.
         return Ok(());
     }
+
     record.unbonding = waiting;
     working.write(key, &record);
     working.unbond(id, amount)?;

@@ -79,11 +79,13 @@ impl BondRecord {
         let own = bonded.0.min(wanted);
         bonded.0 = bonded.0.saturating_sub(own);
         wanted = wanted.saturating_sub(own);
+
         for part in self.unbonding.iter_mut().filter(|part| part.role == role) {
             let own = part.amount.0.min(wanted);
             part.amount.0 = part.amount.0.saturating_sub(own);
             wanted = wanted.saturating_sub(own);
         }
+
         self.bonded.retain(|_, amount| !amount.is_zero());
         self.unbonding.retain(|part| !part.amount.is_zero());
         let taken = Uftns(amount.0.saturating_sub(wanted));

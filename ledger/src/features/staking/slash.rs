@@ -74,6 +74,7 @@ impl ProveEquivocation {
         let shown = &*self.0;
         let context = working.chain.context;
         contradict(shown, &context).map_err(Rejection::BadEvidence)?;
+
         let place = shown.place();
         let seat = working.slashable_validator(place.epoch, place.validator)?;
         if !shown.is_signed_by(&seat.key, &context) {
@@ -83,11 +84,14 @@ impl ProveEquivocation {
             })
             .into());
         }
+
+        // Each offence is punished once, however many proofs of it exist.
         let key = offence_key(&place);
         if working.get(&key)?.is_some() {
             return Err(Rejection::AlreadyDone(Done::OffencePunished).into());
         }
         working.write(key, &call.id);
+
         let share = working.parameter(Parameter::SlashPpm);
         let (amount, reward) = penalize(
             working,
@@ -96,6 +100,7 @@ impl ProveEquivocation {
             share,
             &call.account,
         )?;
+
         // Always jail the offender. It may have no stake to slash, and a rich validator could
         // otherwise treat slashing as an acceptable cost.
         let jailed_until = working.jail(&seat.account, &call.id)?;
@@ -155,10 +160,12 @@ pub(crate) fn penalize(
     if answering.is_zero() {
         return Ok((Uftns::ZERO, Uftns::ZERO));
     }
+
     let part = |of: Uftns, ppm: u64| u128::from(of.0).saturating_mul(u128::from(ppm));
     let wanted = u64::try_from(part(answering, share_ppm).div_ceil(1_000_000)).unwrap_or(u64::MAX);
     let amount = record.take(role, Uftns(wanted));
     working.write(key, &record);
+
     let reward_ppm = if prover == offender {
         0
     } else {
@@ -168,6 +175,7 @@ pub(crate) fn penalize(
         .checked_div(1_000_000)
         .and_then(|reward| u64::try_from(reward).ok());
     let reward = Uftns(reward.unwrap_or(0));
+
     working.slash(offender, amount, reward, prover)?;
     Ok((amount, reward))
 }

@@ -56,6 +56,7 @@ impl ChangeAddresses {
         if let Some(sponsor) = call.sponsor {
             sponsorship::count(working, &sponsor)?;
         }
+
         let node: NodeId = working
             .read(&index::node_of_account(&call.account))?
             .ok_or(Rejection::NodeMissing(call.account))?;
@@ -68,16 +69,19 @@ impl ChangeAddresses {
         if is_known && !record.must_resubmit_addresses() {
             return Err(Rejection::AlreadyDone(Done::AddressesSet).into());
         }
+
         record.addresses.clone_from(&self.addresses);
         // A voter that loses inbound reachability stays in its Raft groups and uses outbound
         // connections. Removing it would be unsafe, because a group that loses two voters at once
         // has no quorum.
         record.service.is_reachable = is_reachable;
+
         // Mark the node as online, but do not count today as a day of service. Otherwise an address
         // change alone would earn one, and many nodes behind NAT change address daily.
         if record.service.is_away() {
             service::mark_online(working, &mut record, period_of(working.now))?;
         }
+
         working.write_node(&record)?;
         Ok(AddressesChanged { node })
     }

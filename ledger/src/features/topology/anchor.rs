@@ -104,6 +104,7 @@ impl AttestSector {
             0,
             sector.nodes.len().saturating_add(agentless.len()) as u64,
         )?;
+
         let key = SectorAttestationRecord::key(self.period, self.sector);
         let mut record: SectorAttestationRecord = working.read(&key)?.unwrap_or_default();
         // A voter may attest only once per period.
@@ -112,6 +113,8 @@ impl AttestSector {
         }
         record.reports.insert(node, self.heads);
         record.missing = record.missing_voters(&sector);
+
+        // The heads are anchored once a majority of the voters has reported the same ones.
         let alike = record
             .reports
             .values()
@@ -120,8 +123,10 @@ impl AttestSector {
         if record.anchored.is_none() && alike.saturating_mul(2) > sector.voters.len() {
             record.anchored = Some(self.heads);
         }
+
         let decided = record.count_offline(&self.away, &sector, &agentless);
         working.write(key, &record);
+
         let mut left = 0;
         // Members of a private mesh are often switched off. They keep their place until they are
         // removed.
@@ -129,6 +134,7 @@ impl AttestSector {
             left = self.note_liveness(working, decided, &agentless)?;
             self.review_seats(working, &record)?;
         }
+
         let anchored = record.anchored == Some(self.heads);
         Ok(SectorAttested {
             sector: self.sector,
@@ -154,6 +160,8 @@ impl AttestSector {
         {
             return Ok(());
         }
+
+        // Replace at most one voter, and only if the group keeps its quorum without it.
         let missing = record.missing_voters(&sector);
         for &voter in &sector.voters {
             let unavailable = sector
@@ -168,6 +176,7 @@ impl AttestSector {
                 return voters::replace_in(working, self.sector, voter);
             }
         }
+
         if missing.is_empty() {
             working.expire_demotions()?;
             voters::hand_over(working, sector)?;
@@ -192,6 +201,7 @@ impl AttestSector {
                 }
                 continue;
             }
+
             let noted = service::note(working, node, self.period, is_away)?;
             if noted == LivenessResult::Gone && removed_agents < MAX_DEREGISTERED_AGENTS {
                 let record: NodeRecord = working.must_read(&NodeRecord::key(node))?;

@@ -85,6 +85,7 @@ impl SectorAttestationRecord {
         {
             return Vec::new();
         }
+
         let reports = self.reports.len() as u64;
         let voters = sector.voters.len() as u64;
         // Each report adds one to a count, so check whether this report was the one that reached
@@ -92,6 +93,7 @@ impl SectorAttestationRecord {
         let is_decided = |alike: u64| {
             alike.saturating_mul(2) > voters && alike.saturating_sub(1).saturating_mul(2) <= voters
         };
+
         let mut decided = Vec::new();
         for node in sector.nodes.iter().chain(agentless) {
             let is_away = away.contains(node);
@@ -99,12 +101,14 @@ impl SectorAttestationRecord {
                 let count = self.away.entry(*node).or_default();
                 *count = count.saturating_add(1);
             }
+
             let said_away = self.away.get(node).map_or(0, |count| u64::from(*count));
-            if is_decided(if is_away {
+            let alike = if is_away {
                 said_away
             } else {
                 reports.saturating_sub(said_away)
-            }) {
+            };
+            if is_decided(alike) {
                 decided.push((*node, is_away));
             }
         }

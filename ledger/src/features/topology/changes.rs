@@ -55,6 +55,7 @@ impl TopologyChanges {
         let Some(kind) = kinds.into_iter().find(|kind| key.starts_with(kind)) else {
             return Ok(());
         };
+
         let Some(bytes) = value else {
             // The key of a node or an agent ends with its id.
             let id = key.last_chunk().copied().map(u64::from_be_bytes);
@@ -65,6 +66,7 @@ impl TopologyChanges {
             }
             return Ok(());
         };
+
         match kind {
             NodeRecord::PREFIX => self.nodes.push(decode_record(key, bytes)?),
             AgentRecord::PREFIX => self.agents.push(decode_record(key, bytes)?),

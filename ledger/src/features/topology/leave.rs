@@ -14,12 +14,14 @@ pub(crate) fn remove(working: &mut WorkingState<'_>, id: NodeId) -> Result<(), E
     let node: NodeRecord = working.must_read(&NodeRecord::key(id))?;
     let clusters = placement::clusters_of(working, &node)?;
     let away = |count: u32| if node.service.is_away() { count } else { 0 };
+
     for (&cluster, &count) in &clusters {
         let mut record: ClusterRecord = working.must_read(&ClusterRecord::key(cluster))?;
         record.agents.retain(|agent| !node.hosts(*agent));
         record.away = record.away.saturating_sub(away(count));
         working.write(ClusterRecord::key(cluster), &record);
     }
+
     let agents: Vec<AgentId> = node.agents.iter().flat_map(|range| range.iter()).collect();
     if let Some(sector) = node.sector {
         let count = u32::try_from(agents.len()).unwrap_or(u32::MAX);
@@ -35,9 +37,11 @@ pub(crate) fn remove(working: &mut WorkingState<'_>, id: NodeId) -> Result<(), E
         }
         working.write(SectorRecord::key(sector), &record);
     }
+
     for agent in agents {
         working.remove(AgentRecord::key(agent));
     }
+
     grants::close(working, &node.account)?;
     working.remove(index::node_of_transport(&node.transport_key));
     working.remove(index::node_of_account(&node.account));

@@ -69,6 +69,7 @@ impl ReportLostSector {
         if working.kind().is_membership_closed() {
             return Err(Rejection::NoHubs.into());
         }
+
         let validators = working.chain.validators.clone();
         let unknown = Rejection::Unknown(Missing::ValidatorAccount(call.account));
         let reporter = validators
@@ -78,12 +79,14 @@ impl ReportLostSector {
             .ok_or(unknown)?
             .node;
         let sector = self.checked_sector(working)?;
+
         let key = LostSectorRecord::key(self.sector);
         let now = working.now;
         let mut record: LostSectorRecord = working.read(&key)?.unwrap_or_default();
         record.expire(now, &validators);
         record.reports.insert(reporter, (now, self.lost.clone()));
         let reports = record.reports.len() as u64;
+
         let lost = record.agreed(&sector.voters, validators.0.len());
         let is_reseated = lost.len() >= sector.fatal_losses();
         if is_reseated {
@@ -95,6 +98,7 @@ impl ReportLostSector {
             )?;
             record.reports.clear();
         }
+
         working.write(key, &record);
         Ok(LostSectorReported {
             sector: self.sector,
@@ -112,6 +116,7 @@ impl ReportLostSector {
         if sector.generation != self.generation {
             return Err(Rejection::AlreadyDone(Done::SectorReseated).into());
         }
+
         within(
             Field::LostVoters,
             self.lost.len() as u64,

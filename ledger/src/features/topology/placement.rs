@@ -33,6 +33,7 @@ pub(crate) fn place_node(
             return Ok(id);
         }
     }
+
     // Set first, so that the node does not count as a volunteer without agents.
     node.sector = Some(sectors);
     let voters = voters::name(working, node)?;
@@ -47,6 +48,7 @@ pub(crate) fn place_node(
         replaced: 0,
         generation: 0,
     };
+
     working.write(SectorRecord::key(sectors), &sector);
     working.globals_mut().counters.next_sector = sectors.next();
     Ok(sectors)
@@ -63,6 +65,7 @@ pub(crate) fn assign_clusters(
     let size = usize::try_from(working.parameter(Parameter::ClusterSize)).unwrap_or(usize::MAX);
     let key = SectorRecord::key(sector);
     let mut record: SectorRecord = working.must_read(&key)?;
+
     let mut places = Vec::new();
     let mut agents = (first.0..first.0.saturating_add(u64::from(count)))
         .map(AgentId)
@@ -82,6 +85,7 @@ pub(crate) fn assign_clusters(
             agents: Vec::new(),
             away: 0,
         });
+
         for agent in agents
             .by_ref()
             .take(size.saturating_sub(cluster.online_agents()))
@@ -90,10 +94,12 @@ pub(crate) fn assign_clusters(
             places.push(id);
         }
         working.write(cluster_key, &cluster);
+
         if agents.peek().is_some() {
             record.first_open = record.first_open.saturating_add(1);
         }
     }
+
     record.agents = record.agents.saturating_add(count);
     working.write(key, &record);
     Ok(places)
@@ -115,6 +121,7 @@ pub(super) fn count_away(
             of.saturating_sub(count)
         }
     };
+
     let key = SectorRecord::key(sector);
     let mut record: SectorRecord = working.must_read(&key)?;
     for (id, count) in clusters_of(working, node)? {
@@ -122,11 +129,9 @@ pub(super) fn count_away(
         cluster.away = moved(cluster.away, count);
         working.write(ClusterRecord::key(id), &cluster);
         record.away = moved(record.away, count);
-        record.first_open = if is_away {
-            record.first_open.min(id.index)
-        } else {
-            record.first_open
-        };
+        if is_away {
+            record.first_open = record.first_open.min(id.index);
+        }
     }
     working.write(key, &record);
     Ok(())

@@ -87,6 +87,7 @@ impl RegisterHost {
         if let Some(sponsor) = call.sponsor {
             sponsorship::count(working, &sponsor)?;
         }
+
         let owned: Option<NodeId> = working.read(&index::node_of_account(&call.account))?;
         let mut node = match (&self.node, owned) {
             (Some(_), Some(node)) => {
@@ -108,6 +109,7 @@ impl RegisterHost {
             (None, Some(node)) => working.must_read(&NodeRecord::key(node))?,
             (None, None) => return Err(Rejection::NodeMissing(call.account).into()),
         };
+
         let first_agent = self.add_agents(working, &mut node)?;
         working.write_node(&node)?;
         let agents = u32::try_from(self.agents.len()).unwrap_or(u32::MAX);
@@ -159,6 +161,8 @@ impl RegisterHost {
             id = id.next();
         }
         working.globals_mut().counters.next_agent = id;
+
+        // Extend the node's last range of agent ids if the new ids follow it.
         let ranges = node.agents.len();
         match node
             .agents
@@ -233,10 +237,12 @@ pub(crate) fn create_node(
     if let Some(node) = working.read(&transport)? {
         return Err(Rejection::TransportKeyTaken(node).into());
     }
+
     for key in [transport, index::node_of_account(&account)] {
         working.write(key, &id);
     }
     working.globals_mut().counters.next_node = id.next();
+
     let is_reachable = !registration.addresses.is_empty() && trusts_addresses;
     let is_volunteer = registration.is_volunteer;
     Ok(NodeRecord {

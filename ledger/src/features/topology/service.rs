@@ -95,6 +95,7 @@ pub(super) fn note(
         // The report is for an earlier day, or for the day on which the host joined.
         return Ok(LivenessResult::Stays);
     }
+
     if !is_away {
         node.service.days = node.service.days.saturating_add(1).min(REPUTATION_DAYS);
         grants::refill(working, &node.account)?;
@@ -102,6 +103,7 @@ pub(super) fn note(
         working.write_node(&node)?;
         return Ok(LivenessResult::Stays);
     }
+
     let since = match node.service.away_since {
         Some(since) => since,
         None => {
@@ -114,6 +116,7 @@ pub(super) fn note(
     if node.voter_seats > 0 {
         voters::replace(working, id)?;
     }
+
     let away_ms = period.saturating_sub(since).saturating_mul(PERIOD_MS);
     let is_gone =
         away_ms >= working.parameter(Parameter::DeregisterAfterMs) && !is_validator(working, id);

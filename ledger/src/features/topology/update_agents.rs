@@ -83,6 +83,7 @@ impl UpdateAgents {
         if let Some(sponsor) = call.sponsor {
             sponsorship::count(working, &sponsor)?;
         }
+
         let node = working.own_node(&call.account)?.id;
         for &AgentUpdate {
             agent,
@@ -103,6 +104,7 @@ impl UpdateAgents {
             if !record.capabilities.contains(Capabilities::ATTACHED) {
                 return Err(Rejection::NotCapable { agent }.into());
             }
+
             let capabilities = record
                 .capabilities
                 .with(Capabilities::ACTUATE, is_subscriber);

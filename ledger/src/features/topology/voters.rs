@@ -42,6 +42,7 @@ impl Tier {
             || node.is_proven_hub(working.attested_region(&node.account)?.is_some());
         let is_demoted = working.is_demoted(node.id)?;
         let trusted = |tier| if is_demoted { Self::Demoted } else { tier };
+
         Ok(
             match (is_willing, working.chain.validators.get(node.id).is_some()) {
                 (true, _) if is_proven => trusted(Self::ProvenVolunteer),
@@ -79,6 +80,7 @@ pub(super) fn name(
     } else {
         all = candidates(working, &[own.id], Some(own))?;
     }
+
     let mut voters = Vec::new();
     for mut node in all.into_iter().take(SECTOR_VOTERS) {
         voters.push(node.id);
@@ -101,6 +103,7 @@ pub(crate) fn follow_validators(
     if !working.kind().is_membership_closed() {
         return Ok(());
     }
+
     let sectors = working.globals().counters.next_sector.0;
     for key in (0..sectors).map(SectorId).map(SectorRecord::key) {
         let mut sector: SectorRecord = working.must_read(&key)?;
@@ -108,6 +111,7 @@ pub(crate) fn follow_validators(
         sector.generation = sector.generation.saturating_add(1);
         working.write(key, &sector);
     }
+
     for (key, value) in working.scan(NodeRecord::PREFIX, MAX_NODES)? {
         let node: NodeRecord = decode_record(&key, &value)?;
         let voter_seats = if validators.get(node.id).is_some() {
@@ -166,12 +170,14 @@ pub(super) fn hand_over(
     if sector.voters.len() == 1 {
         return restart_with_all_seats(working, sector);
     }
+
     let Some(next) = successor(working, &sector)? else {
         return Ok(());
     };
     if sector.voters.len() < SECTOR_VOTERS {
         return add(working, sector, next);
     }
+
     let mut weakest = None;
     for voter in &sector.voters {
         let Some(node) = working.read::<NodeRecord>(&NodeRecord::key(*voter))? else {
@@ -183,6 +189,7 @@ pub(super) fn hand_over(
             node.id,
         )));
     }
+
     let claim = Tier::of_candidate(working, &next)?;
     if let Some((tier, _, gone)) = weakest
         && claim < tier
@@ -244,6 +251,7 @@ pub(super) fn reseat(
 ) -> Result<(), ExecError> {
     let mut others = candidates(working, &sector.voters, None)?;
     others.sort_by_key(|node| !reporters.contains(&node.id));
+
     sector.voters.retain(|voter| !lost.contains(voter));
     for mut next in others
         .into_iter()
@@ -259,6 +267,7 @@ pub(super) fn reseat(
         1,
         SECTOR_VOTERS as u64,
     )?;
+
     for id in lost {
         drop_open_attestations(working, sector.id, *id)?;
         let Some(mut node) = working.read::<NodeRecord>(&NodeRecord::key(*id))? else {
@@ -268,6 +277,7 @@ pub(super) fn reseat(
         node.service.is_reachable &= working.chain.validators.get(*id).is_some();
         working.write_node(&node)?;
     }
+
     sector.generation = sector.generation.saturating_add(1);
     sector.replaced = 0;
     working.write(SectorRecord::key(sector.id), &sector);
@@ -375,15 +385,18 @@ fn candidates(
         .map(|seat| seat.node)
         .chain(volunteers)
         .collect();
+
     let mut nodes: Vec<NodeRecord> = own.into_iter().cloned().collect();
     for id in ids.into_iter().filter(|id| !but.contains(id)) {
         nodes.extend(working.read::<NodeRecord>(&NodeRecord::key(id))?);
     }
+
     let mut ranked = Vec::new();
     let first = own.map(|own| own.id);
     for node in nodes {
         ranked.push((Tier::of_candidate(working, &node)?, node));
     }
+
     let weakest = if working.chain.validators.len() < SECTOR_VOTERS {
         Tier::Demoted
     } else {

@@ -34,6 +34,7 @@ pub(crate) fn advance(working: &mut WorkingState<'_>) -> Result<(), StateError> 
     let approved = pending
         .filter(PendingUpgrade::is_ready)
         .map(|pending| pending.version);
+
     // Do not activate during a validator-set change. The signals came from the old set, so the new
     // set may not be ready.
     if let Some(version) = approved.max(supported_by_all(working, &record)?)

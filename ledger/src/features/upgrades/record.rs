@@ -99,12 +99,14 @@ impl ProtocolRecord {
         if voted <= self.version {
             return None;
         }
+
         let runs_it = |node: &NodeId| {
             self.signals
                 .get(node)
                 .is_some_and(|newest| *newest >= voted)
         };
         let (ready, missing) = validators.0.iter().map(|seat| seat.node).partition(runs_it);
+
         // Require a quorum plus half of the remaining validators. Validators that have not upgraded
         // stop at activation, so with a bare quorum a single further failure would halt the chain.
         let needed = validators

@@ -63,6 +63,7 @@ impl SignalVersion {
             record.version,
             Parameter::ProtocolVersion.bounds().1,
         )?;
+
         let signers: Vec<(AccountId, NodeId)> = if working.kind().is_membership_closed() {
             working
                 .members()?
@@ -84,6 +85,7 @@ impl SignalVersion {
             .find(|(account, _)| *account == call.account)
             .ok_or(unknown)?
             .1;
+
         record
             .signals
             .retain(|node, _| signers.iter().any(|(_, signer)| signer == node));

@@ -19,15 +19,18 @@ pub(crate) fn note(working: &mut WorkingState<'_>) -> Result<bool, StateError> {
     if working.get(&key)?.is_some() {
         return Ok(false);
     }
+
     let now = working.now;
     let last = working.tip.time;
     let window_ms = working.parameter(Parameter::UnbondingMs);
     let mut known = working.scan(EpochRecord::PREFIX, MAX_EPOCHS)?.into_iter();
+
     // Records are ordered by epoch. Drop the oldest to make room for the new one.
     let surplus = known.len().saturating_add(1).saturating_sub(MAX_EPOCHS);
     for (old, _) in known.by_ref().take(surplus) {
         working.remove(old);
     }
+
     for (old, value) in known {
         let mut record: EpochRecord = decode_record(&old, &value)?;
         let ended = *record.ended.get_or_insert(last);
@@ -39,6 +42,7 @@ pub(crate) fn note(working: &mut WorkingState<'_>) -> Result<bool, StateError> {
             working.remove(old);
         }
     }
+
     let validators = working.chain.validators.clone();
     working.write(
         key,

@@ -117,6 +117,7 @@ impl PendingSeats {
             .iter()
             .copied()
             .filter(|node| !self.leaving.contains(node) && self.candidate(*node).is_none());
+
         for joining in self
             .candidates
             .iter()
@@ -133,10 +134,12 @@ impl PendingSeats {
                 seats.push(joining);
             }
         }
+
         seats.sort_by_key(|seat| seat.node);
         if seats == current.0 {
             return None;
         }
+
         if seats.len() == 2 {
             // A candidate must not take the chain from a validator that stays.
             let is_seated = |seat: &Validator| current.get(seat.node).is_some();
@@ -146,6 +149,7 @@ impl PendingSeats {
             seats.retain(&is_ready);
             seats.truncate(1);
         }
+
         let next = ValidatorSet(seats);
         let ready = next.0.iter().filter(|seat| is_ready(seat)).count();
         (ready > 0 && ready >= next.quorum() && next != *current).then_some(next)

@@ -104,6 +104,7 @@ impl SignalReady {
             &report_hash(&working.chain.context, &call.account, self.block_time),
             &signature,
         )?;
+
         if !pending.check.is_open {
             pending.check = ReadinessCheck::open(working.now);
         }
@@ -162,6 +163,7 @@ pub(crate) fn advance(working: &mut WorkingState<'_>) -> Result<(), StateError> 
     if seats::is_changing(working)? {
         return Ok(());
     }
+
     let now = working.now;
     let age_ms = now.0.abs_diff(pending.check.opened_at.0);
     let must_open = if pending.check.is_open {
@@ -177,6 +179,7 @@ pub(crate) fn advance(working: &mut WorkingState<'_>) -> Result<(), StateError> 
     };
     let is_complete =
         age_ms >= READINESS_CHECK_MS || pending.absent(&working.chain.validators).is_empty();
+
     if must_open {
         pending.check = ReadinessCheck::open(now);
     } else if pending.check.is_open && is_complete {

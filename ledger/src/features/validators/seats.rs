@@ -98,6 +98,7 @@ pub(crate) fn replace_key(
         .find(|seat| seat.account == *account)
         .copied();
     let own = own.ok_or(Rejection::Unknown(Missing::ValidatorAccount(*account)))?;
+
     working.must_not_be_jailed(account)?;
     if requested
         .iter()
@@ -106,6 +107,7 @@ pub(crate) fn replace_key(
     {
         return Err(Rejection::AlreadyDone(Done::ValidatorKeyInUse(key)).into());
     }
+
     for (record_key, value) in working.scan(EpochRecord::PREFIX, MAX_EPOCHS)? {
         let epoch: EpochRecord = decode_record(&record_key, &value)?;
         let is_recent = epoch
@@ -120,6 +122,7 @@ pub(crate) fn replace_key(
             return Err(Rejection::AlreadyDone(Done::ValidatorKeyReplaced(own.node)).into());
         }
     }
+
     // The node's first report opens a check. Opening one here would let it restart the checks of
     // others at will.
     pending.approve(Validator { key, ..own }, working.now);

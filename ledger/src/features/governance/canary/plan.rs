@@ -66,6 +66,7 @@ impl Canary {
         } else {
             "sectors"
         };
+
         let change = |ParameterChange { parameter, value }: &ParameterChange| {
             let value = parameter.format_value(*value);
             format!(
@@ -73,6 +74,7 @@ impl Canary {
                 SpanMs(self.duration_ms)
             )
         };
+
         let condition = format!(
             "widened if {} is {} in {} of {} {noun}, otherwise rolled back",
             self.metric,

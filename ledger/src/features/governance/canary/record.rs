@@ -157,6 +157,7 @@ impl CanaryRecord {
         if self.is_superseded {
             return Some(Err(FailureReason::CanarySuperseded));
         }
+
         let count = |verdict| {
             self.reports
                 .values()
@@ -166,12 +167,14 @@ impl CanaryRecord {
         let within = count(SectorVerdict::Within);
         let outside = count(SectorVerdict::Outside);
         let needed = self.canary.sectors_needed();
+
         if within >= needed {
             return Some(Ok(()));
         }
         if now < self.deadline() && within.saturating_add(count(SectorVerdict::Pending)) >= needed {
             return None;
         }
+
         let sectors = self.reports.len();
         Some(Err(if sectors.saturating_sub(outside) < needed {
             FailureReason::CanaryOutsideBound {

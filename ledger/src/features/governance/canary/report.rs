@@ -68,6 +68,7 @@ impl ReportCanary {
         let metric = record.canary.metric;
         let ends_at = record.ends_at();
         let reports = record.reports.get_mut(&sector).ok_or(unknown)?;
+
         let node: NodeId = working
             .read(&index::node_of_account(&call.account))?
             .ok_or(Rejection::NodeMissing(call.account))?;
@@ -75,6 +76,7 @@ impl ReportCanary {
             .0
             .get_mut(&node)
             .ok_or(Rejection::NotVoter { node, sector })?;
+
         if working.now < ends_at {
             return Err(Rejection::CanaryMeasuring {
                 proposal,
@@ -86,6 +88,7 @@ impl ReportCanary {
         if report.replace(measurement).is_some() {
             return Err(Rejection::AlreadyDone(Done::CanaryReported).into());
         }
+
         if record.decision(working.now).is_some() {
             working.schedule(working.now, &Due::DecideCanary(proposal));
         }

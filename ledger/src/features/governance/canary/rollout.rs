@@ -34,6 +34,7 @@ impl Canary {
             MIN_CANARY_MS,
             MAX_CANARY_MS,
         )?;
+
         let named = self.sectors.len() as u64;
         within(Field::CanarySectors, named, 1, MAX_CANARY_SECTORS as u64)?;
         for sector in &self.sectors {
@@ -44,6 +45,7 @@ impl Canary {
         if named >= u64::from(working.globals().counters.next_sector.0) {
             return Err(Rejection::CanaryCoversMesh { sectors: named }.into());
         }
+
         let running = running::all(working)?;
         for other in running.iter().filter(|other| !other.is_superseded) {
             if let Some(sector) = other.canary.sectors.intersection(&self.sectors).next() {
@@ -54,6 +56,7 @@ impl Canary {
                 .into());
             }
         }
+
         Ok(within(
             Field::Canaries,
             (running.len() as u64).saturating_add(1),
@@ -94,9 +97,11 @@ pub(crate) fn decide(
     let Some(mut decision) = record.decision(working.now) else {
         return Ok(());
     };
+
     working.remove(CanaryRecord::running_key(id));
     working.remove(keyspace::due(record.deadline(), &Due::DecideCanary(id)));
     working.write(CanaryRecord::decided_key(id), &record);
+
     let mut proposal = working.proposal(id)?;
     if decision.is_ok() {
         // Other parameters may have changed since the canary started, so check the combination
@@ -115,6 +120,7 @@ pub(crate) fn decide(
             Err(error) => return Err(error),
         }
     }
+
     let status = if decision.is_ok() {
         ProposalStatus::Executed
     } else {

@@ -17,6 +17,7 @@ pub(crate) fn supersede(
             .iter()
             .any(|change| change.parameter == own.parameter)
     };
+
     for mut record in all(working)?
         .into_iter()
         .filter(|record| record.canary.changes.iter().any(is_changed))

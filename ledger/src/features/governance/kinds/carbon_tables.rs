@@ -64,6 +64,7 @@ impl CarbonTableChange {
                     )
                 })
             });
+
         intensities
             .chain(lists)
             .chain([format!("source: {}", self.source)])
@@ -120,6 +121,7 @@ impl CarbonTableChange {
             access: update_list(&mut regions.access_list, &self.access),
             vulnerable: update_list(&mut regions.vulnerable_list, &self.vulnerable),
         };
+
         for (&region, value) in &self.intensities {
             let previous = regions.intensities_mg_per_kwh.remove(&region);
             undo.intensities.insert(
@@ -130,6 +132,7 @@ impl CarbonTableChange {
                 .intensities_mg_per_kwh
                 .extend(value.map(|value| (region, value.into())));
         }
+
         regions.sources.retain(|entry| entry.table != AMENDMENT);
         let source = self.source.clone();
         let licence = format!("see proposal {proposal}");
@@ -138,6 +141,7 @@ impl CarbonTableChange {
             source,
             licence,
         });
+
         working.write(keyspace::REGIONS.to_vec(), &regions);
         Ok(undo)
     }

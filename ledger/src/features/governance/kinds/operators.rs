@@ -32,12 +32,14 @@ pub(crate) fn check(working: &WorkingState<'_>, operators: &Operators) -> Result
         1,
         if are_members { 1 } else { keys },
     )?;
+
     if let Some(key) = operators.keys.iter().find(|key| !key.is_valid()) {
         return Err(Rejection::BadKey(*key).into());
     }
     if !operators.is_well_formed() {
         return Err(Rejection::AlreadyDone(Done::OperatorListed).into());
     }
+
     if are_members {
         members::check_operator_keys(working, &operators.keys)
     } else {

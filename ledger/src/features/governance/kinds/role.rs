@@ -58,6 +58,7 @@ impl RoleChange {
             .filter(|(_, term)| term.is_running(working.now));
         let (own, others): (Vec<&(AccountId, TermRecord)>, Vec<_>) =
             running.partition(|(account, _)| *account == self.account);
+
         if self.appointed {
             working.must_not_be_jailed(&self.account)?;
             within(

@@ -68,6 +68,7 @@ impl SeatChange {
         if working.kind().is_membership_closed() {
             return Err(Rejection::ValidatorsAutomatic.into());
         }
+
         let current = seats::upcoming(working)?;
         let mut pending = seats::pending(working)?;
         let office = Office::Validator(self.node);
@@ -90,6 +91,7 @@ impl SeatChange {
                 if others.any(|other| other.key == key && *other != seat) {
                     return Err(Rejection::AlreadyDone(Done::ValidatorKeyInUse(key)).into());
                 }
+
                 pending.approve(seat, working.now);
                 // Replacing a key starts no term, and needs no further seat.
                 if seated.is_none() {
@@ -128,6 +130,7 @@ impl SeatChange {
             return Err(Rejection::BadKey(key).into());
         }
         let node = readiness::eligible_node(working, self.node)?;
+
         let needed = Uftns(working.parameter(Parameter::ValidatorBond));
         let bond: BondRecord = working
             .read(&BondRecord::key(&node.account))?
@@ -145,6 +148,7 @@ impl SeatChange {
             }
             .into());
         }
+
         Ok(Validator {
             node: node.id,
             key,

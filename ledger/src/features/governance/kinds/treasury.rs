@@ -122,6 +122,7 @@ impl TreasuryPayment {
         if self.amount.is_zero() {
             return Err(Rejection::ZeroAmount.into());
         }
+
         if let Some(Stream { payments, every_ms }) = self.stream {
             let payments = u64::from(payments);
             within(Field::Payments, payments, 2, u64::from(MAX_INSTALMENTS))?;
@@ -133,6 +134,7 @@ impl TreasuryPayment {
                 return Err(Rejection::ZeroAmount.into());
             }
         }
+
         let treasury = working.globals().totals.treasury;
         if self.amount > treasury {
             return Err(Rejection::TreasuryShort {
@@ -161,12 +163,14 @@ impl TreasuryPayment {
                 }
                 .into());
             }
+
             let spent = spending
                 .spent
                 .checked_add(self.amount)
                 .ok_or(Rejection::AmountOverflow)?;
             working.write(Spending::KEY.to_vec(), &Spending { spent, ..spending });
         }
+
         let treasury = &mut working.globals_mut().totals.treasury;
         *treasury = treasury
             .checked_sub(self.amount)
@@ -174,6 +178,8 @@ impl TreasuryPayment {
         let Some(Stream { payments, every_ms }) = self.stream else {
             return working.credit(&self.to, self.amount, Reason::Grant);
         };
+
+        // The first instalment is paid now, and includes the remainder of the division.
         let record = StreamRecord {
             to: self.to,
             amount: Uftns(self.amount.0.checked_div(payments.into()).unwrap_or(0)),
@@ -190,6 +196,7 @@ impl TreasuryPayment {
                 .ok_or(Rejection::AmountOverflow)?,
             Reason::Grant,
         )?;
+
         working.write(StreamRecord::key(proposal), &record);
         working.schedule(record.next_at, &Due::Instalment(proposal));
         Ok(())
