@@ -105,6 +105,7 @@ impl GroupId {
                 .iter()
                 .fold(0_u32, |n, byte| (n << 8) | u32::from(*byte))
         };
+
         let kind = match key[0] {
             0 => GroupKind::Global,
             1 => GroupKind::Sector,
@@ -116,6 +117,8 @@ impl GroupId {
             epoch: number(5),
             generation: number(9),
         };
+
+        // Accept only the canonical encoding.
         (id.key() == *key && (kind == GroupKind::Sector || id.sector == 0)).then_some(id)
     }
 }

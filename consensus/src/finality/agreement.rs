@@ -258,29 +258,39 @@ impl Agreement {
             self.enter_view(1);
         }
         self.change_view(now);
+
+        // Step 1 of the protocol: prevote.
         let proposal = self
             .proposal(now, held, leader)
             .filter(|block| self.may_prevote(*block));
         if let Some(block) = proposal.filter(|block| held.contains(block)) {
             self.own.prevote = Some(block);
         }
+
+        // Step 2: accept.
         self.accept();
+
+        // Step 3: lock.
         let view = self.own.view;
-        let may_lock =
-            |ballot: &Ballot| ballot.view == view || self.mistake == Some(Mistake::LockInAnyView);
-        let current = self.own.accepted.iter().copied().find(may_lock);
-        if let Some(ballot) =
-            current.filter(|ballot| view == 0 || self.acceptors(*ballot) >= self.quorum)
+        let current = self
+            .own
+            .accepted
+            .iter()
+            .copied()
+            .find(|ballot| ballot.view == view || self.mistake == Some(Mistake::LockInAnyView));
+        if let Some(ballot) = current
+            && (view == 0 || self.acceptors(ballot) >= self.quorum)
         {
             self.own.lock = Some(ballot);
         }
-        let has_quorum =
-            |lock: &Ballot| self.count(|stance| stance.lock == Some(*lock)) >= self.quorum;
+
+        // Step 4: decide.
         let committed = self
             .stances()
             .filter_map(|stance| stance.lock)
-            .find(has_quorum);
+            .find(|lock| self.lockers(*lock) >= self.quorum);
         self.decided = self.decided.or(committed.map(|ballot| ballot.block));
+
         self.decided
             .or(proposal)
             .filter(|block| !held.contains(block))
@@ -335,6 +345,15 @@ impl Agreement {
         self.count(|stance| stance.accepted.contains(&ballot))
     }
 
+    fn lockers(&self, ballot: Ballot) -> usize {
+        self.count(|stance| stance.lock == Some(ballot))
+    }
+
+    /// Counts the validators that are in `view` or a later one.
+    fn reached(&self, view: u32) -> usize {
+        self.count(|stance| stance.view >= view)
+    }
+
     fn timeout_ms(&self) -> u64 {
         ((u64::from(self.own.view) + 1) * VIEW_STEP_MS).min(VIEW_MAX_MS)
     }
@@ -349,12 +368,11 @@ impl Agreement {
     /// only while a quorum keeps up, so no validator runs ahead alone.
     fn change_view(&mut self, now: TimeMs) {
         let has_expired = self.decided.is_none() && self.elapsed_ms(now) >= self.timeout_ms();
-        let is_reached = |view: &u32| self.count(|stance| stance.view >= *view) > self.faulty_max;
         let reached = self
             .peers
             .values()
             .map(|stance| stance.view)
-            .filter(is_reached)
+            .filter(|view| self.reached(*view) > self.faulty_max)
             .max()
             .unwrap_or(0);
         let view = self
@@ -363,7 +381,8 @@ impl Agreement {
             .saturating_add(u32::from(has_expired))
             .max(reached);
         self.enter_view(view);
-        if self.view_began.is_none() && self.count(|stance| stance.view >= view) >= self.quorum {
+
+        if self.view_began.is_none() && self.reached(view) >= self.quorum {
             self.view_began = Some(now);
         }
     }
@@ -377,23 +396,27 @@ impl Agreement {
         }
     }
 
+    /// Returns the prevote of a peer in the current view.
+    fn prevote_of(&self, node: NodeId) -> Option<BlockId> {
+        self.peers
+            .get(&node)
+            .filter(|stance| stance.view == self.own.view)?
+            .prevote
+    }
+
     /// Returns the block that is proposed in the current view, as far as this validator knows.
     fn proposal(&self, now: TimeMs, held: &[BlockId], leader: Option<NodeId>) -> Option<BlockId> {
         let view = self.own.view;
         let own = held.first().copied();
-        let prevote_of = |node: NodeId| {
-            self.peers
-                .get(&node)
-                .filter(|stance| stance.view == view)?
-                .prevote
-        };
         if view == 0 {
             let mut prevotes = self.peers.values().filter_map(Stance::prevoted);
             let backed = prevotes.find(|ballot| self.prevoters(*ballot) > self.faulty_max);
             return own
                 .or(backed.map(|ballot| ballot.block))
-                .or_else(|| prevote_of(leader?));
+                .or_else(|| self.prevote_of(leader?));
         }
+
+        // The coordinator rotates with the height and the view.
         let turn = self
             .own
             .height
@@ -402,12 +425,14 @@ impl Agreement {
             .checked_rem(self.validators.len() as u64)?;
         let coordinator = *self.validators.get(usize::try_from(turn).ok()?)?;
         if coordinator != self.me {
-            return prevote_of(coordinator);
+            return self.prevote_of(coordinator);
         }
+
         // Wait until the locks of the previous view are known.
         if self.elapsed_ms(now) < self.timeout_ms() / 9 {
             return None;
         }
+
         let confirmed = self
             .own
             .accepted
@@ -421,25 +446,28 @@ impl Agreement {
             .or(own)
     }
 
+    /// The locking rule: a validator prevotes once per view, and only as its lock allows.
     fn may_prevote(&self, block: BlockId) -> bool {
-        let overrides = |lock: Ballot| {
-            let mut accepted = self
-                .own
-                .accepted
-                .iter()
-                .filter(|ballot| ballot.block == block);
-            match self.mistake {
-                Some(Mistake::IgnoreLock) => true,
-                Some(Mistake::UnlockByOlderBallot) => accepted.next().is_some(),
-                _ => accepted.any(|ballot| ballot.view > lock.view),
-            }
-        };
         let is_first = self.own.prevote.is_none() || self.mistake == Some(Mistake::SecondPrevote);
         is_first
             && self
                 .own
                 .lock
-                .is_none_or(|lock| lock.block == block || overrides(lock))
+                .is_none_or(|lock| lock.block == block || self.overrides(block, lock))
+    }
+
+    /// Returns whether this validator has accepted `block` in a view after that of `lock`.
+    fn overrides(&self, block: BlockId, lock: Ballot) -> bool {
+        let mut accepted = self
+            .own
+            .accepted
+            .iter()
+            .filter(|ballot| ballot.block == block);
+        match self.mistake {
+            Some(Mistake::IgnoreLock) => true,
+            Some(Mistake::UnlockByOlderBallot) => accepted.next().is_some(),
+            _ => accepted.any(|ballot| ballot.view > lock.view),
+        }
     }
 
     fn accept(&mut self) {
@@ -453,6 +481,7 @@ impl Agreement {
                 self.prevoters(*ballot) >= self.quorum || self.acceptors(*ballot) > self.faulty_max
             })
             .collect();
+
         self.own.accepted.extend(proven);
         while self.own.accepted.len() > ACCEPTED_MAX {
             self.own.accepted.pop_first();

@@ -155,6 +155,7 @@ impl ChainTracker {
                 depth: self.unfinal.len(),
             });
         }
+
         let header = signed.header;
         let height = header.height;
         if (header.epoch, header.round) != (self.config.epoch, self.config.round) {
@@ -173,10 +174,12 @@ impl ChainTracker {
                 tip,
             });
         }
+
         self.applied = self.applied.max(position);
         if self.unfinal.is_empty() {
             self.retry.restart(now);
         }
+
         let ahead_ms = header.time.since_ms(now);
         if self.voting && self.is_early(now, &header) {
             tracing::debug!(
@@ -185,6 +188,7 @@ impl ChainTracker {
                 "vote waits: the block's time is in the future"
             );
         }
+
         let block = header.id();
         self.unfinal.push_back(Unfinal {
             header,
@@ -193,6 +197,7 @@ impl ChainTracker {
             is_agreed: !self.awaits_agreement,
             asked: false,
         });
+
         let mut actions = self.watch_header(now, signed, true);
         actions.extend(self.advance(now));
         Ok(actions)
@@ -251,6 +256,7 @@ impl ChainTracker {
         if self.halt.is_halted() {
             return Vec::new();
         }
+
         match self.admit_vote(&signed) {
             Ok(None) => {}
             Ok(Some(first)) => return self.on_double_vote(now, *first, signed),
@@ -260,6 +266,7 @@ impl ChainTracker {
                 return Vec::new();
             }
         }
+
         let vote = signed.vote;
         let height = vote.height;
         let mut actions = Vec::new();
@@ -284,6 +291,7 @@ impl ChainTracker {
         if self.halt.is_halted() {
             return Vec::new();
         }
+
         let subject = Subject::of_certificate(&certificate);
         let known = self.certificate_at(subject.height);
         let conflict = match self.admit_certificate(&certificate, known) {
@@ -294,6 +302,7 @@ impl ChainTracker {
                 return Vec::new();
             }
         };
+
         let mut actions = Vec::new();
         if let Some(first) = conflict {
             let evidence = Evidence::ConflictingFinals {
@@ -308,6 +317,8 @@ impl ChainTracker {
             ));
             return actions;
         }
+
+        // A certificate consists of votes, which may reveal that a validator has signed twice.
         for signed in votes_of(&certificate) {
             match self.vote_set.compare(&signed.vote) {
                 Added::Duplicate => {}
@@ -320,6 +331,7 @@ impl ChainTracker {
                 Added::Conflict(first) => actions.extend(self.on_double_vote(now, *first, signed)),
             }
         }
+
         if !self.halt.is_halted() {
             self.certificates.insert(subject.height, certificate);
             actions.extend(self.advance(now));
@@ -428,11 +440,14 @@ impl ChainTracker {
 
     fn advance(&mut self, now: TimeMs) -> Vec<ChainAction> {
         let mut actions = Vec::new();
+
+        // Blocks become final in order, so stop at the first one without a certificate.
         while let Some(front) = self.unfinal.front() {
             let Some(certificate) = self.certificate_for(front.header.height) else {
                 break;
             };
             let subject = Subject::of_certificate(&certificate);
+
             // The Raft leader has deceived this validator. The caller replaces the block.
             if subject.block != front.block && !front.is_agreed {
                 break;
@@ -451,6 +466,7 @@ impl ChainTracker {
                 ));
                 return actions;
             }
+
             // A certificate from a peer means that this node is behind. Shorten the delay before it
             // requests the votes for the next heights.
             if self.certificates.contains_key(&subject.height) {
@@ -460,11 +476,15 @@ impl ChainTracker {
             }
             actions.extend(self.finalize(certificate));
         }
+
+        // Halt if a quorum has certified a block that this validator refused.
         if let Some(evidence) = self.refused_but_certified() {
             let height = evidence.height();
             actions.extend(self.halt(now, HaltCause::ExecutionDiverged, height, vec![evidence]));
             return actions;
         }
+
+        // Halt if the votes are split so that no result can reach a quorum.
         if let Some(height) = self.unfinal.front().map(|front| front.header.height)
             && self.vote_set.is_split(height, &self.config.validators)
         {
@@ -475,6 +495,7 @@ impl ChainTracker {
             actions.extend(self.halt(now, HaltCause::NoQuorum, height, evidence));
             return actions;
         }
+
         actions.extend(self.due_votes(now));
         actions
     }
@@ -483,6 +504,7 @@ impl ChainTracker {
         let Some(front) = self.unfinal.pop_front() else {
             return Vec::new();
         };
+
         let height = front.header.height;
         self.tip = FinalTip::of(&front.header, &certificate);
         self.recent.push_back(Final {
@@ -494,13 +516,16 @@ impl ChainTracker {
         if self.recent.len() > RECENT_FINALS {
             self.recent.pop_front();
         }
+
         self.certificates = self.certificates.split_off(&self.tip.height.next());
         self.refused = self.refused.split_off(&self.tip.height.next());
+
         let mut actions = vec![ChainAction::Finalize {
             height,
             certificate,
         }];
         actions.extend(self.report_refuted(height));
+
         let oldest = self.recent.front().map_or(height, |oldest| oldest.height);
         self.vote_set.prune_below(oldest);
         self.suspects.prune_below(oldest);

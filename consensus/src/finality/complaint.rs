@@ -100,6 +100,7 @@ impl Suspension {
         let all = || complaints.iter().map(|signed| signed.complaint);
         let first = all().min_by_key(|one| one.time)?;
         let count = all().map(|one| one.count).min()?;
+
         let is_related = |one: Complaint| {
             (one.epoch, one.accused) == (first.epoch, first.accused)
                 && one.time.since_ms(first.time) <= COMPLAINT_WINDOW_MS
@@ -122,11 +123,13 @@ impl Suspension {
             time,
             ..
         } = self.complaint;
+
         let length = SUSPENSION_BACKOFF.delay(count.saturating_sub(1));
         let remaining = length.saturating_sub(Duration::from_millis(now.since_ms(time)));
         if time > now.plus_ms(COMPLAINT_WINDOW_MS) || remaining.is_zero() {
             return None;
         }
+
         let accusers: Vec<String> = self.accusers.iter().map(ToString::to_string).collect();
         let evidence = format!("signed complaints of validators {}", accusers.join(", "));
         Some(Offence {

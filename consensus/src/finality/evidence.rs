@@ -152,27 +152,19 @@ impl Evidence {
             }],
             Self::ConflictingFinals { first, second } => {
                 let place = |one: &Certificate| (one.phase, one.epoch, one.round, one.height);
-                let of = |one: &Certificate, node: NodeId| {
-                    let found = one
-                        .signatures
-                        .iter()
-                        .find(|signature| signature.node == node)?;
-                    Some(SignedVote {
-                        vote: one.vote_of(node),
-                        signature: found.signature,
-                    })
-                };
                 if place(first) != place(second) {
                     return Vec::new();
                 }
-                let nodes = first.signatures.iter().map(|one| one.node);
-                let both = |node| {
-                    Some(Equivocation::Votes {
-                        first: of(first, node)?,
-                        second: of(second, node)?,
+
+                let signers = first.signatures.iter().map(|one| one.node);
+                signers
+                    .filter_map(|node| {
+                        Some(Equivocation::Votes {
+                            first: vote_in(first, node)?,
+                            second: vote_in(second, node)?,
+                        })
                     })
-                };
-                nodes.filter_map(both).collect()
+                    .collect()
             }
             Self::RefutedVote { .. }
             | Self::RefutedCertificate { .. }
@@ -310,6 +302,18 @@ fn double_header(
     })
 }
 
+/// Returns the vote that `node` has contributed to a certificate.
+fn vote_in(certificate: &Certificate, node: NodeId) -> Option<SignedVote> {
+    let found = certificate
+        .signatures
+        .iter()
+        .find(|signature| signature.node == node)?;
+    Some(SignedVote {
+        vote: certificate.vote_of(node),
+        signature: found.signature,
+    })
+}
+
 fn conflicting_finals(
     first: &Certificate,
     second: &Certificate,
@@ -324,6 +328,7 @@ fn conflicting_finals(
         one.block != other.block || one.commitment != other.commitment,
         WHAT,
     )?;
+
     // Signing both certificates in the same round is equivocation. Signing them in different rounds
     // does not prove misbehaviour on its own.
     let signers: BTreeSet<NodeId> = first.signatures.iter().map(|one| one.node).collect();
@@ -357,6 +362,8 @@ fn no_quorum(
             .all(|pair| matches!(pair, [a, b] if a.key() == b.key())),
         WHAT,
     )?;
+
+    // Even with all silent validators on its side, the best result must miss the quorum.
     let most = subjects
         .iter()
         .map(|subject| subjects.iter().filter(|other| *other == subject).count())
@@ -366,6 +373,7 @@ fn no_quorum(
         most.unwrap_or(0).saturating_add(silent) < set.quorum(),
         WHAT,
     )?;
+
     Ok(Finding {
         culprits: Vec::new(),
         proof: Proof::NeedsExecution,
@@ -412,6 +420,7 @@ fn split_order(
         signed_vote(&voted.vote, set, context)?;
         related(voted.is_matching(), WHAT)?;
     }
+
     let one = &first.vote.vote;
     let other = &second.vote.vote;
     let proposer = first.header.header.proposer;
@@ -423,6 +432,7 @@ fn split_order(
         one.block != other.block && one.validator != other.validator,
         WHAT,
     )?;
+
     Ok(Finding {
         culprits: vec![proposer],
         proof: Proof::Testimony,

@@ -86,6 +86,7 @@ impl HaltReport {
             "The chain is halted here after final block {final_height}: {what}; {next} For the \
              recovery procedure, see `{RECOVER_COMMAND}` and docs/guides/recovery.md."
         );
+
         let evidence_hex = evidence
             .iter()
             .take(MAX_REPORT_EVIDENCE)
@@ -184,6 +185,7 @@ fn explain(
         None => "this node".to_owned(),
     };
     let named = names(culprits);
+
     let what = match cause {
         HaltCause::ExecutionDiverged => format!(
             "the result of executing block {height} on {this} differs from the certified result. \
@@ -214,6 +216,7 @@ fn explain(
              this build or damage to its state, not validator misbehaviour"
         ),
     };
+
     let next = match cause {
         HaltCause::Forked => "a recovery must choose one branch, which undoes the other.",
         HaltCause::ConflictingFinals | HaltCause::TooManyOffenders => {

@@ -262,6 +262,8 @@ impl Observer {
         if subject.height != height || subject.block != id {
             return Err(Refusal::OtherBlock);
         }
+
+        // Compare with what is known first, so that a duplicate costs no signature check.
         let known = self
             .entries
             .get(&height)
@@ -274,9 +276,11 @@ impl Observer {
         if known == Some((id, subject.commitment)) {
             return Err(Refusal::Duplicate);
         }
+
         certificate
             .verify(&self.validators, &self.context)
             .map_err(|_| Refusal::BadCertificate)?;
+
         if known.is_some() {
             let first = self
                 .entries
@@ -298,6 +302,8 @@ impl Observer {
             };
             return Ok(Some((height, evidence)));
         }
+
+        // Even a header that is too far ahead to buffer shows how far this node must sync.
         self.target = self.target.max(height);
         if height.0 > self.tip.height.0.saturating_add(HEADER_WINDOW) {
             return Err(Refusal::TooFarAhead);
@@ -318,12 +324,14 @@ impl Observer {
         if height.0 > self.tip.height.0.saturating_add(BODY_WINDOW) {
             return Err(Refusal::TooFarAhead);
         }
+
         // If the header is not buffered, `take` has just rejected it and counted the rejection.
         let entry = self
             .entries
             .get_mut(&height)
             .filter(|entry| entry.header == block.header);
         let Some(entry) = entry else { return Ok(()) };
+
         body::check(&block, &self.validators, &self.context)?;
         if entry.body.is_some() {
             return Err(Refusal::Duplicate);
@@ -345,6 +353,7 @@ impl Observer {
             return Vec::new();
         };
         self.applying = false;
+
         let certified = Subject::of_certificate(&entry.certificate).commitment;
         if own.as_ref().map(Commitment::hash) != Some(certified) {
             let Entry {
@@ -362,12 +371,15 @@ impl Observer {
                 .into_iter()
                 .collect();
         }
+
         self.tip = FinalTip::of(&entry.header, &entry.certificate);
         self.advance(now)
     }
 
     fn advance(&mut self, now: TimeMs) -> Vec<ObserverAction> {
         let mut actions = Vec::new();
+
+        // Apply the next block if its body has arrived. Only one block is applied at a time.
         if !self.applying
             && let Some(Entry {
                 header,
@@ -387,12 +399,15 @@ impl Observer {
                     .into_iter()
                     .collect();
             }
+
             actions.push(ObserverAction::Apply {
                 block: body.clone(),
                 certificate: certificate.clone(),
             });
             self.applying = true;
         }
+
+        // Request the first gap, if the retry timer allows.
         self.wanted = self.find_wanted(now);
         let Some(wanted) = self.wanted.as_mut() else {
             return actions;
@@ -421,14 +436,13 @@ impl Observer {
             .target
             .0
             .min(self.tip.height.0.saturating_add(BODY_WINDOW));
-        let missing = |height: &u64| {
-            self.entries
-                .get(&Height(*height))
-                .is_none_or(|entry| entry.body.is_none())
-        };
-        let first = (self.tip.height.next().0..=limit).find(missing)?;
-        let run = (first..=limit).take_while(missing).count() as u64;
+        let first =
+            (self.tip.height.next().0..=limit).find(|height| self.lacks_body(Height(*height)))?;
+        let run = (first..=limit)
+            .take_while(|height| self.lacks_body(Height(*height)))
+            .count() as u64;
         let last = first.saturating_add(run.min(MAX_RANGE)).saturating_sub(1);
+
         let from = Height(first);
         let to = Height(last);
         let header = self.entries.get(&from).map(|entry| &entry.header);
@@ -437,6 +451,7 @@ impl Observer {
         } else {
             None
         };
+
         if let Some(before) = self.wanted {
             // Same gap as before, so keep its retry timer.
             if before.from == from {
@@ -446,6 +461,7 @@ impl Observer {
                     ..before
                 });
             }
+
             // The response is arriving block by block, so wait for the rest.
             if before.from < from && before.asked >= Some(from) {
                 let mut retry = before.retry;
@@ -459,6 +475,7 @@ impl Observer {
                 });
             }
         }
+
         // If the header is known or the node is far behind, request the blocks immediately.
         // Otherwise wait briefly, because gossip may still deliver them.
         let behind = limit.saturating_sub(self.tip.height.0) >= MAX_RANGE;
@@ -477,6 +494,12 @@ impl Observer {
         })
     }
 
+    fn lacks_body(&self, height: Height) -> bool {
+        self.entries
+            .get(&height)
+            .is_none_or(|entry| entry.body.is_none())
+    }
+
     fn halt(
         &mut self,
         now: TimeMs,
@@ -493,6 +516,7 @@ impl Observer {
                 .map(|finding| finding.culprits)
                 .unwrap_or_default(),
         };
+
         let at = HaltContext {
             context: &self.context,
             last_final: (self.tip.height, self.tip.block),

@@ -156,6 +156,7 @@ impl Proposer {
         if !view.leader {
             return wait(WaitReason::NotLeader, None);
         }
+
         if view.halted || self.is_spent(view.term) {
             let last = self
                 .stepped_down
@@ -173,6 +174,7 @@ impl Proposer {
                 None => Decision::StepDown,
             };
         }
+
         // Raft starts each term with a blank entry. Once an entry of this term is applied, all
         // entries of earlier terms have been applied too.
         if view.applied.0 != view.term || view.applied.1 < view.last_log_index {
@@ -187,6 +189,8 @@ impl Proposer {
         if view.unfinal >= PIPELINE_DEPTH {
             return wait(WaitReason::PipelineFull, None);
         }
+
+        // Find a reason for a block: transactions, scheduled work, or the idle timer.
         let due = view.next_due.is_some_and(|due| due <= now);
         // If the time of the last block is in the future, the clock has stepped back. The elapsed
         // time is then unknown, so treat the idle timer as expired.
@@ -205,6 +209,8 @@ impl Proposer {
             let next = view.next_due.map_or(idle_at, |due| due.min(idle_at));
             return wait(WaitReason::Idle, Some(next));
         };
+
+        // Leave a gap between blocks, so that transactions are batched.
         let (since, gap_ms) = self.gap(reason, view);
         let batched_until = since.and_then(|since| still_ahead(now, since, gap_ms));
         let paced_since = if view.waiting < FULL_BATCH_TXS {
@@ -217,6 +223,7 @@ impl Proposer {
         if let Some(until) = batched_until.max(paced_until) {
             return wait(WaitReason::Gap, Some(until));
         }
+
         Decision::Propose {
             time: block_time(now, view.tip_time),
             reason,

@@ -62,6 +62,7 @@ impl DiskSignFile {
             path: path.display().to_string(),
             source,
         };
+
         let mut lock = OpenOptions::new()
             .read(true)
             .write(true)
@@ -86,9 +87,12 @@ impl DiskSignFile {
             }
             Err(TryLockError::Error(source)) => return Err(io(source)),
         }
+
+        // The process id lets a second process name the holder of the lock.
         lock.set_len(0).map_err(io)?;
         lock.write_all(std::process::id().to_string().as_bytes())
             .map_err(io)?;
+
         let file = match OpenOptions::new().read(true).write(true).open(path) {
             Ok(file) => Some(file),
             Err(error) if error.kind() == io::ErrorKind::NotFound => None,

@@ -284,6 +284,7 @@ impl<F: SignFile> SignLog<F> {
                 poisoned: false,
             });
         }
+
         let image = sign_record::parse(&bytes)?;
         if image.key != key {
             return Err(SignLogError::WrongKey {
@@ -294,6 +295,7 @@ impl<F: SignFile> SignLog<F> {
         if image.valid_bytes < bytes.len() {
             file.truncate(image.valid_bytes as u64)?;
         }
+
         let mut log = Self {
             file,
             key,
@@ -309,6 +311,9 @@ impl<F: SignFile> SignLog<F> {
         for entry in image.entries {
             log.remember(entry);
         }
+
+        // A log that lacks a vote known from elsewhere is out of date, and could allow double
+        // signing.
         match expected {
             SignLogExpectation::Fresh { first_epoch } => {
                 log.first_epoch = log.first_epoch.max(first_epoch)
@@ -351,6 +356,7 @@ impl<F: SignFile> SignLog<F> {
                 first_epoch: self.first_epoch,
             });
         }
+
         match (self.votes.get(&key), self.last(key.phase)) {
             (Some(recorded), _) if *recorded == vote => Ok(Recorded::Again),
             (Some(&recorded), _) => Err(SignLogError::Different {
@@ -394,6 +400,7 @@ impl<F: SignFile> SignLog<F> {
         if key.epoch < self.first_epoch || self.refused.is_some_and(|epoch| key.epoch <= epoch) {
             return Ok(());
         }
+
         let error = match self.votes.get(&key) {
             Some(recorded) if *recorded == vote => return Ok(()),
             Some(&recorded) => SignLogError::Different {
@@ -401,6 +408,8 @@ impl<F: SignFile> SignLog<F> {
                 recorded,
                 asked: vote,
             },
+
+            // Rotation drops old votes, so their absence proves nothing.
             None if self.rotated && self.oldest(key.phase).is_some_and(|oldest| key < oldest) => {
                 return Ok(());
             }
@@ -409,6 +418,7 @@ impl<F: SignFile> SignLog<F> {
                 seen: key,
             },
         };
+
         self.write(Entry::Refusal { epoch: key.epoch })?;
         Err(error)
     }
@@ -471,6 +481,7 @@ impl<F: SignFile> SignLog<F> {
                 .take(KEPT_RECORDS);
             kept.extend(newest.map(|(key, vote)| (*key, *vote)));
         }
+
         let (mut bytes, mut chain) = sign_record::header(&self.key, self.first_epoch, true);
         let refusal = self.refused.map(|epoch| Entry::Refusal { epoch });
         let term = self.term.map(|key| Entry::Term { key });
@@ -481,6 +492,7 @@ impl<F: SignFile> SignLog<F> {
             bytes.extend_from_slice(&record);
             chain = next;
         }
+
         self.file.replace(&bytes)?;
         self.votes = kept;
         self.records = entries.len();

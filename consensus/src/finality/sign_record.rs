@@ -90,6 +90,7 @@ pub(super) fn parse(bytes: &[u8]) -> Result<Image, SignLogError> {
         .split_at_checked(RECORD_BYTES)
         .ok_or(SignLogError::CorruptHeader)?;
     let (key, first_epoch, rotated) = read_header(head).ok_or(SignLogError::CorruptHeader)?;
+
     let mut chain = checksum_of(head);
     let mut entries = Vec::new();
     let records = rest.len().div_ceil(RECORD_BYTES);
@@ -99,10 +100,13 @@ pub(super) fn parse(bytes: &[u8]) -> Result<Image, SignLogError> {
                 entries.push(entry);
                 chain = checksum_of(bytes);
             }
+
+            // A crash can tear only the last record. Damage anywhere else is corruption.
             None if record + 1 == records && is_torn(bytes, &chain) => break,
             None => return Err(SignLogError::Corrupt { record, records }),
         }
     }
+
     let valid_bytes = RECORD_BYTES * (entries.len() + 1);
     Ok(Image {
         key,
@@ -177,6 +181,7 @@ fn read_record(bytes: &[u8], previous: &Hash) -> Option<Entry> {
     let mut fields = Fields(unseal(bytes, &RECORD_MAGIC, previous)?);
     let [kind, phase] = fields.take()?;
     let epoch = Epoch(u32::from_le_bytes(fields.take()?));
+
     match kind {
         KIND_VOTE => {
             let round = Round(u32::from_le_bytes(fields.take()?));

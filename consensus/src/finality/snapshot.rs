@@ -172,6 +172,7 @@ impl Manifest {
                 own: own_final,
             });
         }
+
         at_most("number of chunks", self.chunks.len(), MAX_CHUNKS)?;
         for chunk in &self.chunks {
             at_most(
@@ -180,11 +181,13 @@ impl Manifest {
                 MAX_CHUNK_BYTES,
             )?;
         }
+
         if self.validators != *known {
             let found = self.validators.hash();
             let known = known.hash();
             return Err(SnapshotError::UnknownValidators { found, known });
         }
+
         let subject = Subject::of_certificate(&self.certificate);
         if subject.height != height || subject.block != self.header.id() {
             return Err(SnapshotError::NotCertified { what: "header" });

@@ -57,6 +57,7 @@ pub(crate) fn check_request<RT: AsyncRuntime>(
     if vote.committed == is_candidate {
         return Err(InvalidRequest::WrongVoteKind);
     }
+
     match request {
         Request::Vote(asked) | Request::PreVote(asked) => match asked.last_log_id {
             Some(last) if last.leader_id.term >= term => {
@@ -85,6 +86,7 @@ fn check_append<RT: AsyncRuntime>(
     if let Some(prev) = prev {
         check_id(prev, term)?;
     }
+
     for entry in &append.entries {
         let id = entry.log_id;
         check_id(id, term)?;

@@ -175,6 +175,8 @@ impl Conduct {
         {
             return None;
         }
+
+        // Each further offence lengthens the suspension.
         let earlier = record.offence.as_ref().map_or(0, |last| last.count);
         let remaining = SUSPENSION_BACKOFF.delay(earlier);
         let offence = Offence {
@@ -232,6 +234,7 @@ impl Conduct {
         else {
             return true;
         };
+
         let longer = self
             .members
             .iter()
@@ -240,6 +243,8 @@ impl Conduct {
         if until <= now {
             return true;
         }
+
+        // A group that has been without a leader for too long accepts even a suspended member.
         let record = self.members.entry(member).or_default();
         if !is_barred
             || now.saturating_sub(self.led_at) >= self.election_timeout * LEADERLESS_TIMEOUTS

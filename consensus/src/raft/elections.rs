@@ -120,6 +120,7 @@ impl Elections {
             pre_voted_at: BTreeMap::new(),
             pre_elected: None,
         };
+
         Ok(Self {
             electorate,
             me: config.me,
@@ -184,13 +185,17 @@ impl Elections {
         // also name the leader.
         let rank = |proof: &Proof| Some((proof.opens(), proof.stage, proof.resignation.is_none()));
         let is_higher = |state: &State| rank(proof) > state.highest.as_ref().and_then(rank);
+
         // The lock is not held while signatures are verified.
         let is_new = is_higher(&self.state.lock());
         if !is_new || !self.is_valid(proof) {
             return;
         }
+
         let voters = self.electorate.voters();
         let mut state = self.state.lock();
+
+        // Check again, because another task may have learned a higher proof meanwhile.
         if is_higher(&state) {
             // The store's next durable write is the vote for this term, and it makes this write
             // durable too.
@@ -204,6 +209,7 @@ impl Elections {
             if let Err(error) = put.and_then(|()| Ok(self.kv.write(&batch)?)) {
                 tracing::warn!(group = %self.group, %error, "cannot store the proof of term {}", proof.opens());
             }
+
             if proof.opens() > state.proven_term() {
                 state.opened_at = self.now();
             }
@@ -273,8 +279,11 @@ impl Elections {
         let Some(grant) = grant.filter(|grant| self.is_signed(stage, term, from, grant)) else {
             return Err(RpcError::UnsignedVote { from });
         };
+
         {
             let state = &mut *self.state.lock();
+
+            // If two members ask each other for pre-votes at the same time, the lower id wins.
             let has_crossed = state
                 .pre_voted_at
                 .get(&from)
@@ -282,6 +291,7 @@ impl Elections {
             if stage == Stage::PreVote && has_crossed && from < self.me {
                 return Err(RpcError::LostTieBreak { from });
             }
+
             let (latest, grants) = state.received.entry(stage).or_default();
             if *latest < term {
                 *latest = term;
@@ -296,6 +306,7 @@ impl Elections {
                 }
             }
         }
+
         self.learn(&self.own_proof(stage, term));
         Ok(())
     }
@@ -322,6 +333,7 @@ impl Elections {
         proof: Option<&Proof>,
     ) -> Result<(), RpcError> {
         self.check_may_lead(candidate, term)?;
+
         let known = self.known_term(own_term, proof);
         if stage == Stage::PreVote && term > known.saturating_add(1) {
             return Err(RpcError::PreVoteAhead { term, known });
@@ -329,6 +341,7 @@ impl Elections {
         if stage == Stage::Vote && term > known {
             return Err(self.unproven(candidate, term, proof, TermClaim::VoteRequest));
         }
+
         let state = self.state.lock();
         if state.is_limited(candidate, term)
             && !state.conduct.may_begin(self.now(), candidate, term)
@@ -382,9 +395,11 @@ impl Elections {
         {
             return Err(RpcError::AlreadyCandidate { me: self.me, term });
         }
+
         if state.is_limited(candidate, term) && !state.conduct.begin(now, candidate, term) {
             return Err(RpcError::TooManyTerms { candidate });
         }
+
         if stage == Stage::Vote {
             state.voted = state.voted.max(Some((term, candidate)));
         } else {
@@ -455,12 +470,14 @@ impl Elections {
         if self.electorate.is_fixed {
             return Err(self.unproven(from, term, proof, TermClaim::Response));
         }
+
         let attestation =
             attestation.filter(|signature| self.is_signed(Stage::PreVote, term, from, signature));
         let attestation = match attestation {
             Some(attestation) if self.trust(term, from) => attestation,
             _ => return Err(RpcError::UntrustedTerm { from, term }),
         };
+
         let grants = [
             (from, attestation),
             (self.me, self.sign(Stage::PreVote, term, self.me)),
@@ -485,6 +502,7 @@ impl Elections {
             state.voters = voters;
             state.conduct.on_voters_changed(now);
         }
+
         let distance_max =
             UNPROVEN_TERMS_MAX.saturating_add(now.saturating_sub(state.opened_at).as_secs());
         let is_near = term <= state.proven_term().saturating_add(distance_max);

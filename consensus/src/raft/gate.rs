@@ -147,11 +147,14 @@ impl Gate {
             }
             (EntryPayload::Normal(_) | EntryPayload::Blank, _) => Ok(()),
         };
+
+        // A leader stays refused for as long as its refused entry fails the check.
         let mut refused = self.refused.lock();
         if let Some(known) = refused.as_ref().filter(|known| known.leader == append.vote) {
             check(&known.entry)?;
         }
         *refused = None;
+
         for entry in &append.entries {
             if let Err(reason) = check(entry) {
                 tracing::warn!(group = %self.group, index = entry.log_id.index, "rejected entry from leader: {reason}");
@@ -163,6 +166,7 @@ impl Gate {
                 return Err(reason);
             }
         }
+
         self.heard.fetch_add(1, Ordering::Relaxed);
         Ok(())
     }

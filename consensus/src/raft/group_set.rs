@@ -90,10 +90,13 @@ impl<RT: AsyncRuntime> GroupSet<RT> {
         app: Box<dyn Application>,
     ) -> Result<Group<RT>, GroupError> {
         let group = config.id;
+
+        // Reserve the slot first, so that a concurrent start of the same group fails.
         if let Some(taken) = self.write(|groups| groups.insert(group, Slot::Starting)) {
             self.write(|groups| groups.insert(group, taken));
             return Err(GroupError::Running { group });
         }
+
         let shared = &self.config;
         let store = Arc::clone(&shared.store);
         let transport = Arc::clone(&shared.transport);
@@ -106,6 +109,7 @@ impl<RT: AsyncRuntime> GroupSet<RT> {
             app,
         )
         .await;
+
         self.write(|groups| match &started {
             Ok(running) => groups.insert(group, Slot::Running(running.clone())),
             Err(_) => groups.remove(&group),
@@ -144,12 +148,14 @@ impl<RT: AsyncRuntime> GroupSet<RT> {
             // Ignore groups that another task has already stopped.
             self.stop(id).await.ok();
         }
+
         let store = &self.config.store;
         let from = first.key();
         let to = successor.key();
         if from >= to {
             return Ok(());
         }
+
         for table in [Table::RaftMeta, Table::RaftLog] {
             loop {
                 let page = store.scan(table, &from, Some(to.as_slice()), DELETE_PAGE)?;

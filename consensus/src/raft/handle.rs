@@ -102,6 +102,7 @@ impl<RT: AsyncRuntime> Group<RT> {
             Elections::open(&config, electorate, Arc::clone(&store), clock).map_err(log_error)?,
         );
         let machine = StateMachine::open(store, group, app).map_err(log_error)?;
+
         let me = Sender {
             member: config.me,
             store_id: config.store_id,
@@ -114,12 +115,14 @@ impl<RT: AsyncRuntime> Group<RT> {
             elections: Arc::clone(&elections),
             runtime: PhantomData,
         };
+
         let log = LogStore::<RT>::new(Arc::new(log));
         let log = if machine.may_wait() {
             log.hide_committed()
         } else {
             log
         };
+
         let started = Raft::new(config.me, openraft_config, network, log, machine.clone()).await;
         let raft = started.map_err(|e| GroupError::Stopped {
             group,
@@ -189,6 +192,7 @@ impl<RT: AsyncRuntime> Group<RT> {
         if self.gate.is_read_only() {
             return Err(ProposeError::ReadOnly);
         }
+
         let before = self.in_flight.fetch_add(1, Ordering::Relaxed);
         let place = InFlightSlot(&self.in_flight);
         if before >= MAX_PROPOSALS_IN_FLIGHT {
@@ -197,6 +201,7 @@ impl<RT: AsyncRuntime> Group<RT> {
                 limit: MAX_PROPOSALS_IN_FLIGHT,
             });
         }
+
         let written = self.raft.client_write(Opaque(entry)).await;
         drop(place);
         match written {
@@ -488,6 +493,7 @@ impl<RT: AsyncRuntime> Group<RT> {
                 .await;
             removed.map_err(|e| self.change_error(e))?;
         }
+
         let added = self.raft.add_learner(learner, EmptyNode::new(), true).await;
         added.map(drop).map_err(|e| self.change_error(e))
     }

@@ -64,21 +64,15 @@ impl Local {
         &self,
         append: &mut AppendEntriesRequest<RaftConfig<RT>>,
     ) -> Result<(), RpcError> {
-        let end = |append: &AppendEntriesRequest<RaftConfig<RT>>| {
-            append
-                .entries
-                .last()
-                .map(|entry| entry.log_id)
-                .or(append.prev_log_id)
-                .map(|id| id.index)
-        };
         self.raise_inherited_terms(append);
+
+        // Drop the part that covers committed entries.
         if let Some(committed) = self.committed
             && append
                 .prev_log_id
                 .is_none_or(|prev| prev.index <= committed.index)
         {
-            append.prev_log_id = (end(append) >= Some(committed.index)).then_some(committed);
+            append.prev_log_id = (end_index(append) >= Some(committed.index)).then_some(committed);
             append
                 .entries
                 .retain(|entry| entry.log_id.index > committed.index);
@@ -90,22 +84,19 @@ impl Local {
                 return Err(RpcError::StaleEntries { committed });
             }
         }
-        let ids = || {
-            append
-                .prev_log_id
-                .into_iter()
-                .chain(append.entries.iter().map(|entry| entry.log_id))
-        };
+
         // If the last entry is from this leader, the whole log is a prefix of the leader's log.
         let own_end = self
             .last
             .filter(|last| last.leader_id.term == append.vote.leader_id.term)
             .map(|last| last.index);
-        let conflicts =
-            |id: &LogId| Some(id.index) <= own_end && Some(*id) != self.committed && !self.has(id);
-        if let Some(id) = ids().find(conflicts) {
+        let conflict = log_ids(append)
+            .find(|id| Some(id.index) <= own_end && Some(*id) != self.committed && !self.has(id));
+        if let Some(id) = conflict {
             return Err(RpcError::TruncatesOwnEntries { id });
         }
+
+        // Limit the commit index to the entries that are known to match the leader's log.
         let is_consecutive = append
             .prev_log_id
             .is_none_or(|prev| Some(prev) == self.committed || self.has(&prev));
@@ -113,12 +104,12 @@ impl Local {
             append
                 .leader_commit
                 .map(|id| id.index)
-                .min(end(append).max(own_end))
+                .min(end_index(append).max(own_end))
         } else {
             None
         };
         let commit = commit.and_then(|index| {
-            ids()
+            log_ids(append)
                 .find(|id| id.index == index)
                 .or_else(|| (self.id_at)(index))
         });
@@ -175,6 +166,7 @@ impl Local {
                 .voter_ids()
                 .all(|voter| membership.get_node(&voter).is_some())
             && membership.learner_ids().count() <= learners_max;
+
         let is_seated = |voter: &&MemberId| {
             let own = &self.voter_sets;
             electorate.is_fixed || (!own.is_empty() && own.iter().all(|set| set.contains(*voter)))
@@ -187,6 +179,7 @@ impl Local {
         {
             return Ok(());
         }
+
         let voters: Vec<MemberId> = membership.voter_ids().take(2 * named.len()).collect();
         let reason = RpcError::WrongVoters { voters, named };
         Err(MembershipRefused {
@@ -194,6 +187,19 @@ impl Local {
             is_offence: electorate.is_fixed || !is_well_formed,
         })
     }
+}
+
+/// Returns the id before an append's entries, followed by the ids of the entries.
+fn log_ids<RT: AsyncRuntime>(
+    append: &AppendEntriesRequest<RaftConfig<RT>>,
+) -> impl Iterator<Item = LogId> {
+    let entries = append.entries.iter().map(|entry| entry.log_id);
+    append.prev_log_id.into_iter().chain(entries)
+}
+
+/// Returns the index at which the log ends after an append.
+fn end_index<RT: AsyncRuntime>(append: &AppendEntriesRequest<RaftConfig<RT>>) -> Option<u64> {
+    log_ids(append).last().map(|id| id.index)
 }
 
 #[cfg(test)]

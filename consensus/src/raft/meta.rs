@@ -47,6 +47,7 @@ impl MetaTable {
         let Some(record) = self.kv.get(Table::RaftMeta, &key)? else {
             return Ok(None);
         };
+
         let damaged = |reason: String| self.damaged(what, reason);
         let (format, rest) = record
             .split_first()
@@ -54,12 +55,14 @@ impl MetaTable {
         if *format != FORMAT {
             return Err(damaged(format!("format {format} is unknown")));
         }
+
         let (stored, body) = rest
             .split_first_chunk::<{ blake3::OUT_LEN }>()
             .ok_or_else(|| damaged(format!("it is too short ({} bytes)", record.len())))?;
         if hash(&key, body) != *stored {
             return Err(damaged("it does not match its hash".to_owned()));
         }
+
         let (value, rest) = postcard::take_from_bytes(body).map_err(|e| damaged(e.to_string()))?;
         if rest.is_empty() {
             Ok(Some(value))

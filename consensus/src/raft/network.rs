@@ -108,6 +108,7 @@ impl<RT: AsyncRuntime> Client<RT> {
         let body = (request, self.proof_for(request));
         let frame =
             encode(self.me, &body).map_err(|e| RPCError::Network(NetworkError::from_string(e)))?;
+
         // openraft gives an append only one heartbeat interval, which leaves no time for an fsync.
         let ttl = option.hard_ttl().max(self.elections.timeout)
             + Duration::from_micros(frame.len() as u64 * 1_000_000 / SLOWEST_BYTES_PER_S);
@@ -133,10 +134,12 @@ impl<RT: AsyncRuntime> Client<RT> {
                 return Err(RPCError::Unreachable(Unreachable::from_string(reason)));
             }
         };
+
         let (sender, body) = match decode::<ResponseBody<RT>>(&answer) {
             Ok(decoded) => decoded,
             Err(error) => return Err(self.refused(&RpcError::MalformedResponse(error))),
         };
+
         // Ignore responses from the wrong node. Also ignore a node that has lost its data directory
         // but kept its member id.
         if sender.member != self.target {
@@ -147,6 +150,7 @@ impl<RT: AsyncRuntime> Client<RT> {
         if let Err(error) = (self.check)(sender.member, &sender.store_id) {
             return Err(self.refused(&error.into()));
         }
+
         self.verify(request, body, sent_at)
             .map_err(|error| self.refused(&error))
     }
@@ -180,6 +184,7 @@ impl<RT: AsyncRuntime> Client<RT> {
             let evidence = RpcError::ImpossibleResponse { peer, term, what };
             Err(elections.suspend_for(peer, OffenceKind::InvalidFrame, term, evidence))
         };
+
         if let Some(vote) = response.rejecting_vote(&asked) {
             let reported = vote.leader_id.term;
             let candidate = vote.leader_id.voted_for;
@@ -188,6 +193,7 @@ impl<RT: AsyncRuntime> Client<RT> {
             }
             let own_term = term.saturating_sub(matches!(request, Request::PreVote(_)).into());
             elections.check_reported(reported, peer, own_term, proof.as_ref(), grant)?;
+
             // Only the term is proven. A committed vote would install a leader, and a vote for this
             // member would make it a candidate.
             *vote = Vote::new(
@@ -200,6 +206,7 @@ impl<RT: AsyncRuntime> Client<RT> {
             );
             return Ok(response);
         }
+
         match (request, &mut response) {
             (_, Response::Refused(message)) => {
                 return Err(RpcError::Remote {

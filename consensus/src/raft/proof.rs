@@ -75,6 +75,7 @@ impl Proof {
                 .get(signer)
                 .is_some_and(|key| verify(key, &hash().0, signature))
         };
+
         let is_well_formed = match (self.stage, &self.resignation) {
             (Stage::PreVote | Stage::Vote, None) => true,
             (Stage::Vote, Some(signature)) => {
@@ -82,6 +83,7 @@ impl Proof {
             }
             (Stage::PreVote | Stage::Resignation, _) => false,
         };
+
         let mut valid = self
             .grants
             .iter()

@@ -125,6 +125,7 @@ impl RaftLog {
         let mut held = self.lock();
         let mut head = held.clone();
         let mut batch = WriteBatch::new();
+
         for entry in entries {
             let at = position(&entry.log_id);
             if head.last.is_none() && head.purged.is_none() {
@@ -139,6 +140,7 @@ impl RaftLog {
                     found: at.index,
                 });
             }
+
             let bytes = self.encode(&entry)?;
             head.last_hash = self.chain(&head.last_hash, at.index, &bytes);
             head.last = Some(at);
@@ -146,6 +148,7 @@ impl RaftLog {
             record.extend_from_slice(&bytes);
             batch.put(Table::RaftLog, self.entry_key(at.index), record);
         }
+
         self.meta.put(&mut batch, HEAD, "head", &head)?;
         match self.durability {
             Durability::Synced => self.kv.write_durable(&batch, done),
@@ -154,6 +157,7 @@ impl RaftLog {
                 done(Ok(()));
             }
         }
+
         *held = head;
         Ok(())
     }
@@ -169,11 +173,13 @@ impl RaftLog {
         if keep_to >= end {
             return Ok(());
         }
+
         let mut batch = WriteBatch::new();
         // Delete from the end, so that even a partially applied batch leaves no gap.
         for index in (keep_to..end).rev() {
             batch.delete(Table::RaftLog, self.entry_key(index));
         }
+
         head.last_hash = self.hash_before(&head, keep_to)?;
         head.last = match keep_to.checked_sub(1) {
             Some(last) if keep_to > head.first => {
@@ -181,6 +187,7 @@ impl RaftLog {
             }
             _ => None,
         };
+
         self.meta.put(&mut batch, HEAD, "head", &head)?;
         self.kv.write(&batch)?;
         *held = head;
@@ -191,16 +198,20 @@ impl RaftLog {
     /// beyond the end of the log.
     pub(crate) fn purge(&self, upto: LogPosition) -> Result<(), LogError> {
         let mut held = self.lock();
+
+        // Each round removes one page and leaves a consistent log.
         loop {
             let mut head = held.clone();
             if head.purged.is_some_and(|purged| purged.index >= upto.index) {
                 return Ok(());
             }
+
             let past = upto.index.saturating_add(1);
             let stop = past
                 .min(head.next())
                 .min(head.first.saturating_add(PURGE_PAGE))
                 .max(head.first);
+
             let mut batch = WriteBatch::new();
             if past <= head.first && head.last.is_some() {
                 // The log starts after this position, so there is nothing to remove.
@@ -219,6 +230,7 @@ impl RaftLog {
                 head.purged = Some(last_gone);
                 head.first = stop;
             }
+
             for index in held.first..stop {
                 batch.delete(Table::RaftLog, self.entry_key(index));
             }
@@ -238,6 +250,7 @@ impl RaftLog {
         if next >= end {
             return Ok(entries);
         }
+
         let mut hash = self.hash_before(&head, next)?;
         let mut left = max_bytes;
         while next < end && (left > 0 || entries.is_empty()) {
@@ -258,6 +271,7 @@ impl RaftLog {
                     index: next,
                 });
             }
+
             for (key, record) in page {
                 left = left.saturating_sub(key.len().saturating_add(record.len()));
                 entries.push(self.check(&key, &record, next, &mut hash)?);
@@ -321,6 +335,7 @@ impl RaftLog {
         let mut hash = head.before_first;
         let mut next = head.first;
         let mut from = prefix.to_vec();
+
         loop {
             let page = self.kv.scan(Table::RaftLog, &from, end.as_deref(), PAGE)?;
             let Some((last_key, _)) = page.last() else {
@@ -328,6 +343,7 @@ impl RaftLog {
             };
             from.clone_from(last_key);
             from.push(0);
+
             for (key, record) in &page {
                 if self.index_of(key)? >= head.next() {
                     let expected = head.last.map(|last| last.index);
@@ -342,6 +358,7 @@ impl RaftLog {
                 next = next.saturating_add(1);
             }
         }
+
         if next != head.next() || hash != head.last_hash {
             let expected = head.last.map(|last| last.index);
             let found = next.checked_sub(1);

@@ -81,6 +81,7 @@ impl<RT: AsyncRuntime> Server<'_, RT> {
         let here = Leadership::of(&self.raft.server_metrics().borrow_watched());
         self.gate
             .check_writable(&request, self.elections.me, here.is_leader)?;
+
         let asked = *request.vote();
         let proof = proof.as_ref();
         let (mut response, grant) = match request {
@@ -110,6 +111,8 @@ impl<RT: AsyncRuntime> Server<'_, RT> {
             ),
             Request::TransferLeader(transfer) => (self.transfer(transfer, proof).await?, None),
         };
+
+        // A rejection carries the proof of this member's term, so that the sender can believe it.
         let own_term = response
             .rejecting_vote(&asked)
             .map(|vote| vote.leader_id.term);
@@ -131,6 +134,7 @@ impl<RT: AsyncRuntime> Server<'_, RT> {
         if !self.elections.electorate.voters().contains_key(&from) {
             return Err(RpcError::NotVoter { from });
         }
+
         let limit = lane.max_request_bytes();
         if frame.len() > limit {
             return Err(RpcError::TooLarge {
@@ -138,6 +142,7 @@ impl<RT: AsyncRuntime> Server<'_, RT> {
                 limit,
             });
         }
+
         let (sender, (request, proof)) = decode::<RequestBody<RT>>(frame)?;
         if sender.member != from {
             return Err(RpcError::Impersonation {
@@ -146,11 +151,13 @@ impl<RT: AsyncRuntime> Server<'_, RT> {
             });
         }
         (self.check)(sender.member, &sender.store_id)?;
+
         let term = request.vote().leader_id.term;
         check_request(&request, from).map_err(|error| {
             self.elections
                 .suspend_for(from, OffenceKind::InvalidFrame, term, error.into())
         })?;
+
         let fits = match &request {
             Request::Vote(_) | Request::PreVote(_) | Request::TransferLeader(_) => {
                 lane == RaftLane::Vote
@@ -184,6 +191,7 @@ impl<RT: AsyncRuntime> Server<'_, RT> {
             .check_candidate(stage, (term, candidate), own_term, proof)?;
         // The flag overrides the leader's lease, so it needs the leader's consent.
         request.leadership_transfer &= self.elections.follows_resignation(term);
+
         let response = if stage == Stage::PreVote {
             let read = self
                 .raft
@@ -208,6 +216,7 @@ impl<RT: AsyncRuntime> Server<'_, RT> {
         } else {
             self.raft.vote(request).await.map_err(RpcError::raft)?
         };
+
         let grant = if response.vote_granted {
             Some(self.elections.grant(stage, term, candidate)?)
         } else {
@@ -251,10 +260,12 @@ impl<RT: AsyncRuntime> Server<'_, RT> {
         if append.vote.leader_id.term < local.vote.leader_id.term {
             return Ok(AppendEntriesResponse::HigherVote(local.vote));
         }
+
         self.check_leader(&append.vote, &local, proof)?;
         local.fit(&mut append)?;
         self.gate.admit(&append, &local, self.elections)?;
         self.elections.conduct(|conduct, now| conduct.on_led(now));
+
         // The first poll queues the request. Later heartbeats must not wait here until its entries
         // are on disk.
         let mut appended = pin!(self.raft.append_entries(append));
@@ -279,15 +290,13 @@ impl<RT: AsyncRuntime> Server<'_, RT> {
             return Ok(SnapshotResponse::new(local.vote));
         }
         self.check_leader(&vote, &local, proof)?;
+
         // Raft ignores a snapshot that is not newer than the committed entries.
-        if let Some(last) = snapshot
-            .meta
-            .last_log_id
-            .filter(|last| Some(*last) > local.committed)
+        if let Some(last) = snapshot.meta.last_log_id
+            && Some(last) > local.committed
         {
-            if let Some(committed) = local
-                .committed
-                .filter(|committed| last.index <= committed.index)
+            if let Some(committed) = local.committed
+                && last.index <= committed.index
             {
                 return Err(RpcError::SnapshotConflict { last, committed });
             }
@@ -295,6 +304,7 @@ impl<RT: AsyncRuntime> Server<'_, RT> {
             if last.index > limit {
                 return Err(RpcError::SnapshotTooFar { last, limit });
             }
+
             admit_membership(
                 snapshot.meta.last_membership.membership(),
                 &vote,
@@ -303,6 +313,7 @@ impl<RT: AsyncRuntime> Server<'_, RT> {
             )?;
             self.machine.admits(position(&last), &snapshot.snapshot)?;
         }
+
         self.raft
             .install_full_snapshot(vote, snapshot)
             .await

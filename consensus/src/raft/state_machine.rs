@@ -189,6 +189,7 @@ impl Core {
             ));
         };
         self.app.admits(at, &bytes).map_err(io::Error::other)?;
+
         // Store the snapshot before the application restores it. If the process crashes between the
         // two steps, startup finds the newer snapshot and installs it again. In the opposite order,
         // such a crash would lose the snapshot's membership.
@@ -200,6 +201,7 @@ impl Core {
             },
             at,
         )?;
+
         self.app.restore(at, &bytes).map_err(io::Error::other)?;
         self.applied = Some(at);
         Ok(())
@@ -219,6 +221,7 @@ impl Core {
             }
             .into());
         }
+
         let old = self.meta.read::<SnapshotHead>(SNAPSHOT, SNAPSHOT_NAME)?;
         let old_pieces = old.map_or(0, |old| pieces(usize::try_from(old.bytes).unwrap_or(0)));
         let hash = *blake3::hash(&snapshot.snapshot).as_bytes();
@@ -227,6 +230,7 @@ impl Core {
             bytes: bytes as u64,
             hash,
         };
+
         let in_force = self.membership_at(Some(at));
         let mut memberships = vec![in_force];
         let newer = |known: &&StoredMembership| known.log_id().as_ref().map(position) > Some(at);
@@ -251,6 +255,7 @@ impl Core {
         let Some(head) = self.meta.read::<SnapshotHead>(SNAPSHOT, SNAPSHOT_NAME)? else {
             return Ok(None);
         };
+
         let mut bytes = Vec::new();
         for number in 0..pieces(usize::try_from(head.bytes).unwrap_or(0)) {
             if let Some(piece) = self
@@ -260,6 +265,7 @@ impl Core {
                 bytes.extend_from_slice(&piece);
             }
         }
+
         if blake3::hash(&bytes) != head.hash {
             return Err(self.meta.damaged(
                 "snapshot",

@@ -130,11 +130,14 @@ fn run(
     let mut waiting = Vec::new();
     while let Ok(first) = callbacks.recv() {
         waiting.push(first);
+
+        // One fsync covers every write that is already waiting.
         while waiting.len() < QUEUE_LEN
             && let Ok(next) = callbacks.try_recv()
         {
             waiting.push(next);
         }
+
         let outcome = sync();
         if let Err(error) = &outcome {
             fatal(&format!(
@@ -142,6 +145,7 @@ fn run(
                  is unknown"
             ));
         }
+
         let failed = outcome.is_err();
         for done in waiting.drain(..) {
             done(outcome.clone());

@@ -220,12 +220,14 @@ impl Disk {
                 reason: "no space left on device".to_owned(),
             });
         }
+
         let failed = |reason: String| StoreError::Io {
             action: "encode a batch",
             reason,
         };
         let record = postcard::to_stdvec(batch).map_err(|e| failed(e.to_string()))?;
         let length = u32::try_from(record.len()).map_err(|e| failed(e.to_string()))?;
+
         self.wal.extend_from_slice(&length.to_be_bytes());
         self.wal.extend_from_slice(&checksum(&record));
         self.wal.extend_from_slice(&record);

@@ -153,15 +153,18 @@ impl RocksStore {
             action: "copy its files",
             reason: e.to_string(),
         })?;
+
         let memory = RocksMemory::default();
         let cache = Cache::new_lru_cache(memory.block_cache_bytes);
         let tables = column_families(&cache, memory);
         let mut options = database_options(memory);
         options.create_if_missing(false);
+
         let synced = Mark(scratch.join(MARK_FILE)).read()?;
         recovery::recover(scratch, &options, &Table::ALL.map(Table::name), synced)?;
         let db = DB::open_cf_descriptors_read_only(&options, scratch, tables, false);
         let db = Arc::new(db.map_err(|e| error_from("open", &e))?);
+
         Ok(Self {
             flusher: Flusher::spawn(|| Ok(()), abort_on_fatal())?,
             db,
@@ -182,6 +185,7 @@ impl RocksStore {
             });
             values.fold(0, u64::saturating_add)
         };
+
         // All tables share one cache, including index blocks, so querying one table is enough.
         let cached = sum_of(&Table::ALL[..1], "rocksdb.block-cache-usage");
         cached
@@ -325,6 +329,7 @@ fn refuse_lost_tables(db: &DB, folder: &Path) -> Result<(), StoreError> {
     // A compaction may already be running. It can now only add files.
     db.disable_file_deletions().map_err(failed)?;
     let tables = db.live_files().map_err(failed)?;
+
     let mut blob_bytes = 0_u64;
     for family in Table::ALL
         .iter()
@@ -335,6 +340,7 @@ fn refuse_lost_tables(db: &DB, folder: &Path) -> Result<(), StoreError> {
             .map_err(failed)?;
         blob_bytes = blob_bytes.saturating_add(live_bytes.unwrap_or(0));
     }
+
     let table_bytes = tables.iter().map(|file| file.size as u64).sum();
     refuse_short(folder, "sst", table_bytes)?;
     refuse_short(folder, "blob", blob_bytes)?;
@@ -354,6 +360,7 @@ fn refuse_short(folder: &Path, extension: &str, expected_bytes: u64) -> Result<(
             }
         }
     }
+
     if found_bytes < expected_bytes {
         let folder = folder.display();
         let reason = format!(
@@ -406,6 +413,7 @@ fn start_background_threads() {
             threads.set_low_priority_background_threads(COMPACTION_THREADS);
         }
     };
+
     if let Ok(thread) = std::thread::Builder::new()
         .name("rocksdb-begin".into())
         .spawn(begin)
@@ -449,12 +457,14 @@ fn table_options(table: Table, cache: &Cache, memory: RocksMemory) -> Options {
     blocks.set_block_cache(cache);
     blocks.set_cache_index_and_filter_blocks(true);
     blocks.set_bloom_filter(10.0, false);
+
     let mut options = Options::default();
     options.set_write_buffer_size(memory.memtable_bytes);
     options.set_max_write_buffer_number(2);
     options.set_compression_type(DBCompressionType::Lz4);
     options.set_memtable_whole_key_filtering(true);
     options.set_memtable_prefix_bloom_ratio(MEMTABLE_BLOOM);
+
     match table {
         Table::State => {
             // Hashes and keys are incompressible, so disable compression. Use a larger memtable to
@@ -479,6 +489,7 @@ fn table_options(table: Table, cache: &Cache, memory: RocksMemory) -> Options {
         }
         Table::RaftMeta | Table::Registry | Table::Misc => {}
     }
+
     options.set_block_based_table_factory(&blocks);
     options
 }

@@ -22,10 +22,12 @@ impl ChainTracker {
         if self.config.validators.get(vote.validator).is_none() {
             return Err(Refusal::UnknownValidator);
         }
+
         let outcome = self.vote_set.compare(vote);
         if outcome == Added::Duplicate {
             return Err(Refusal::Duplicate);
         }
+
         evidence::signed_vote(signed, &self.config.validators, &self.config.context)
             .map_err(|_| Refusal::BadSignature)?;
         Ok(match outcome {
@@ -123,12 +125,10 @@ impl ChainTracker {
         let proposer = signed.header.proposer;
         let height = signed.header.height;
         let near = height.0.abs_diff(self.tip.height.0) <= VOTE_WINDOW;
-        let sound = || {
-            evidence::signed_header(&signed, &self.config.validators, &self.config.context).is_ok()
-        };
-        if !near || !(verified || sound()) {
+        if !near || !(verified || self.is_signed(&signed)) {
             return Vec::new();
         }
+
         match self.suspects.watch(signed) {
             Some(first) => {
                 let evidence = Evidence::DoubleHeader {
@@ -141,6 +141,11 @@ impl ChainTracker {
         }
     }
 
+    /// Returns whether the header has a valid signature of a validator.
+    pub(super) fn is_signed(&self, signed: &SignedHeader) -> bool {
+        evidence::signed_header(signed, &self.config.validators, &self.config.context).is_ok()
+    }
+
     /// Reports votes that agree with the final block id at this height but have a different
     /// execution result (commitment).
     pub(super) fn report_refuted(&mut self, height: Height) -> Vec<ChainAction> {
@@ -151,6 +156,7 @@ impl ChainTracker {
             block, commitment, ..
         } = known;
         let expected = commitment.hash();
+
         let mut actions = Vec::new();
         for vote in self.vote_set.at(height) {
             let refuted = vote.vote.block == *block && vote.vote.commitment != expected;
@@ -203,6 +209,7 @@ impl ChainTracker {
     ) -> Option<ChainAction> {
         let set = &self.config.validators;
         let context = &self.config.context;
+
         let mut culprits: Vec<NodeId> = Vec::new();
         for finding in evidence
             .iter()
@@ -212,6 +219,7 @@ impl ChainTracker {
         }
         culprits.sort_unstable();
         culprits.dedup();
+
         let at = HaltContext {
             context,
             last_final: (self.tip.height, self.tip.block),
@@ -219,6 +227,8 @@ impl ChainTracker {
             now,
         };
         let report = HaltReport::new(cause, height, culprits, &evidence, &at);
+
+        // Only the first halt is reported.
         if !self.halt.latch(report.clone()) {
             return None;
         }

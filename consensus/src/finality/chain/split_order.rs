@@ -10,7 +10,7 @@ use mesh30k_ledger::finality::{Header, SignedHeader};
 use mesh30k_ledger::types::{Height, NodeId, TimeMs};
 
 use super::{ChainAction, ChainTracker};
-use crate::finality::evidence::{self, Evidence, VotedHeader};
+use crate::finality::evidence::{Evidence, VotedHeader};
 use crate::finality::suspects::Offence;
 
 impl ChainTracker {
@@ -43,20 +43,17 @@ impl ChainTracker {
         } = signed.header;
         let is_wanted =
             from != proposer && (epoch, round) == (self.config.epoch, self.config.round);
-        let is_signed = || {
-            evidence::signed_header(&signed, &self.config.validators, &self.config.context).is_ok()
-        };
-        if self.halt.is_halted() || !is_wanted || !is_signed() {
+        if self.halt.is_halted() || !is_wanted || !self.is_signed(&signed) {
             return Vec::new();
         }
+
         let mut actions = self.watch_header(now, signed, true);
-        let is_rival = |known: &SignedHeader| {
-            known.header.proposer == proposer && known.header != signed.header
-        };
+
+        // The evidence needs two headers from one proposer, each with a vote for it.
         let rival = self
             .suspects
             .headers_at(height)
-            .filter(is_rival)
+            .filter(|known| known.header.proposer == proposer && known.header != signed.header)
             .find_map(|known| self.with_vote(known));
         if let Some((first, second)) = rival.zip(self.with_vote(signed))
             && self.suspects.note(proposer, Offence::SplitOrder)

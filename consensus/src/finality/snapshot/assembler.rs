@@ -44,6 +44,8 @@ impl Assembler {
             .get(index)
             .ok_or(SnapshotError::NotWanted { index, chunks })?;
         let pairs = chunk::open(index, info, bytes)?;
+
+        // The keys must lie between those of the nearest chunks received so far.
         if let (Some(first), Some(last)) = (pairs.first(), pairs.last()) {
             let before = self.spans.range(..index).next_back();
             let after = self.spans.range(index..).next();

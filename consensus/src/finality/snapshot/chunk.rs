@@ -74,12 +74,14 @@ impl Chunker {
         if size.saturating_add(LIST_PREFIX_BYTES) > MAX_CHUNK_BYTES {
             return Err(too_large(size));
         }
+
         let full = self
             .size
             .saturating_add(size)
             .saturating_add(LIST_PREFIX_BYTES)
             > MAX_CHUNK_BYTES;
         let chunk = if full { Some(self.cut()?) } else { None };
+
         self.last_key = Some(key.clone());
         self.pairs.push((key, value));
         self.size += size;
@@ -121,6 +123,7 @@ pub(super) fn open(
             expected: info.hash,
         });
     }
+
     let wrong = |what| SnapshotError::ChunkContent { index, what };
     if usize::try_from(info.bytes).ok() != Some(bytes.len()) {
         return Err(wrong("its size differs from the manifest"));
