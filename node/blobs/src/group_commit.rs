@@ -18,15 +18,15 @@ const DIRTY_BYTES_PER_FILE: u64 = 1 << 20;
 /// Like [`sync_files`], but chooses the faster way for the number of files and the machine's
 /// pending writes.
 pub fn sync_group(root: &Path, files: &[impl AsRef<Path>]) -> io::Result<()> {
-    let is_cheaper =
-        |dirty_bytes| dirty_bytes <= DIRTY_BYTES_PER_FILE.saturating_mul(files.len() as u64);
+    let worthwhile_bytes = DIRTY_BYTES_PER_FILE.saturating_mul(files.len() as u64);
     // An error of the whole file system may concern other files, so the separate syncs then decide.
     if files.len() > FEW_FILES
-        && dirty_bytes().is_some_and(is_cheaper)
+        && dirty_bytes().is_some_and(|dirty| dirty <= worthwhile_bytes)
         && sync_file_system(root).is_ok()
     {
         return Ok(());
     }
+
     for batch in files.chunks(SEPARATE_SYNCS_MAX) {
         if batch.len() > FEW_FILES {
             for file in batch {

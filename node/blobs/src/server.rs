@@ -112,11 +112,13 @@ impl Server {
         let Some(reply) = inbound.reply.take() else {
             return inbound.blame();
         };
+
         let span = tracing::debug_span!("peer", peer = %inbound.peer);
         let Some(sender) = self.roster.load().node_of(&inbound.peer) else {
             tracing::debug!(parent: &span, "ignored a blob request from an unregistered node");
             return;
         };
+
         let quota = match request {
             BlobRequest::Read { .. } | BlobRequest::Locate { .. } => &access::BLOB_READ.quota,
             BlobRequest::Find { .. } | BlobRequest::Replicate(_) | BlobRequest::Release { .. } => {
@@ -134,6 +136,7 @@ impl Server {
                 return reply.refuse(&error.to_string());
             }
         };
+
         let server = Arc::clone(self);
         supervise::spawn("blob-request", async move {
             let _turn = server.readers.of(sender).acquire(1).await;
@@ -177,6 +180,7 @@ impl Server {
                 buyer,
             } => Purchase::answer(&self.deliver(sender, &listing, blob, buyer)),
         };
+
         if answer == denial {
             self.store.metrics.count_drop("denied");
         }
@@ -196,10 +200,6 @@ impl Server {
     /// Leases the claimed blob if the ticket lets `sender` read it. Checks the ticket first, so
     /// that the response time does not reveal whether the blob exists.
     fn authorise(&self, sender: NodeId, Claim { ticket, tree, blob }: &Claim) -> Option<Lease> {
-        let is_in_directory = |tree: BlobRef| {
-            self.files(ticket.owner, &tree)
-                .is_some_and(|files| files.binary_search(blob).is_ok())
-        };
         let reason = if !ticket.names(sender, &tree.unwrap_or(*blob).hash) {
             "the ticket is for another node or blob"
         } else if tree.is_some_and(|tree| !ticket.covers_files_of(&tree.hash)) {
@@ -208,15 +208,21 @@ impl Server {
             "the ticket has expired"
         } else if !self.tickets.is_authentic(ticket) {
             "the ticket has an unknown owner or a wrong signature"
-        } else if tree.is_some_and(|tree| !is_in_directory(tree)) {
+        } else if tree.is_some_and(|tree| !self.is_in_directory(ticket.owner, &tree, blob)) {
             "the directory is missing or does not contain the blob"
         } else if let Some(lease) = self.store.peek(ticket.owner, blob) {
             return Some(lease);
         } else {
             "this node does not have the blob"
         };
+
         log_refusal(sender, &blob.hash, reason);
         None
+    }
+
+    fn is_in_directory(&self, owner: NodeId, tree: &BlobRef, blob: &BlobRef) -> bool {
+        self.files(owner, tree)
+            .is_some_and(|files| files.binary_search(blob).is_ok())
     }
 
     fn files(&self, owner: NodeId, tree: &BlobRef) -> Option<Arc<[BlobRef]>> {
@@ -246,6 +252,7 @@ impl Server {
             tracing::debug!(node = %sender, bytes, limit_bytes = READ_BYTES_MAX, "refused a read of invalid size");
             return None;
         }
+
         let is_aligned =
             |offset: u64| offset == size || (offset < size && offset.is_multiple_of(BLOCK_BYTES));
         let lease = self.authorise(sender, claim)?;
@@ -257,6 +264,7 @@ impl Server {
             );
             return None;
         }
+
         // Take the download first. It ends only after the blob has become complete.
         let partial = lease.partial();
         let (available, encoded) = if lease.is_complete() {
@@ -275,6 +283,7 @@ impl Server {
             };
             (available, encoded)
         };
+
         self.store.metrics.sent_bytes.inc_by(bytes);
         Some(Data {
             available,
@@ -287,12 +296,14 @@ impl Server {
     fn locate(&self, sender: NodeId, claim: &Claim) -> Option<Vec<NodeId>> {
         self.authorise(sender, claim)
             .filter(|lease| lease.owner() == self.store.me)?;
+
         let mut downloaders = self.downloaders.lock();
         let mut nodes = downloaders.remove(&claim.blob.hash).unwrap_or_default();
         if !nodes.contains(&sender) {
             nodes.drain(..nodes.len().saturating_sub(DOWNLOADERS_MAX - 1));
             nodes.push(sender);
         }
+
         let earlier = nodes
             .iter()
             .rev()
@@ -305,6 +316,7 @@ impl Server {
             .get(&claim.tree.unwrap_or(claim.blob).hash)
             .map(|pin| pin.replicas.confirmed());
         let holders = earlier.chain(replicas.unwrap_or_default()).collect();
+
         downloaders.insert(claim.blob.hash, nodes);
         Some(holders)
     }
@@ -330,6 +342,7 @@ impl Server {
                 holders: pin.replicas.confirmed(),
             });
         }
+
         let (ticket, blob) = self
             .hosted
             .with_hash(hash)
@@ -357,12 +370,14 @@ impl Server {
             .filter(|pin| pin.blob == blob && pin.settings.listings.contains(listing))?;
         self.store
             .reported(self.store.get_declared(blob, pin.settings.is_directory))?;
+
         if buyer.and_then(|buyer| (self.delivery_node)(&buyer, listing)) != Some(sender) {
             return Some(SaleStatus::ForSale {
                 total_bytes: pin.total_bytes,
                 quota_bytes: pin.quota_bytes,
             });
         }
+
         let ticket = self
             .tickets
             .sign(sender, &[pin.ticket_entry()], SHARED_TICKET_LIFETIME);
@@ -385,6 +400,7 @@ impl Server {
             );
             return None;
         }
+
         self.store.reported(self.hosted.replicate(order))
     }
 }

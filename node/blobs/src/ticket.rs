@@ -84,6 +84,8 @@ impl Tickets {
 
     pub(crate) fn sign(&self, grantee: NodeId, blobs: &[Hash], valid: Duration) -> Ticket {
         let valid_ms = u64::try_from(valid.as_millis()).unwrap_or(u64::MAX);
+
+        // Round the expiry up, so that repeated calls give the same ticket and reuse its signature.
         let step_ms = (valid_ms / 10).clamp(1, EXPIRY_STEP_MS_MAX);
         let expires = TimeMs(
             clock::wall_ms()
@@ -91,12 +93,14 @@ impl Tickets {
                 .div_ceil(step_ms)
                 .saturating_mul(step_ms),
         );
+
         let key = (self.key)();
         let hash = self.signing_hash(self.me, grantee, blobs, expires);
         let id = Hash::of(&encode(&(hash, key.public())));
         let cached = self.signed.lock().get(&id).copied();
         let signature = cached.unwrap_or_else(|| key.sign(hash.as_bytes()));
         self.signed.lock().insert(id, signature);
+
         Ticket {
             owner: self.me,
             grantee,

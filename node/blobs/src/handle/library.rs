@@ -81,6 +81,7 @@ impl Blobs {
             .all()
             .into_iter()
             .map(|replica| (replica.owner, replica.blob));
+
         // Describing a blob marks it as used. Going from old to new preserves their order.
         let unpinned = self
             .store
@@ -88,6 +89,7 @@ impl Blobs {
             .into_iter()
             .filter(|blob| pins.get(&blob.hash).is_none());
         let unpinned = unpinned.rev().map(|blob| (me, blob));
+
         pinned
             .chain(hosted)
             .chain(unpinned)
@@ -183,6 +185,8 @@ impl Blobs {
             (Err(_), Ok(hash)) => (hash, Err(not_shared(&hash, search))),
             (Err(error), Err(_)) => return Err(error),
         };
+
+        // Without a usable local copy, ask the nodes that may share the blob.
         let leases = match local {
             Ok(leases) => leases,
             Err(error) => self.obtain_shared(hash, search, error).await?,
@@ -215,20 +219,18 @@ impl Blobs {
         let blobs = self.clone();
         on_pool(move || {
             let store = &blobs.store;
-            let adopt = |lease: Lease| {
-                if lease.owner() == store.me {
-                    Ok(lease)
+            let mut own = Vec::new();
+            for lease in leases {
+                own.push(if lease.owner() == store.me {
+                    lease
                 } else {
-                    store.adopt(lease)
-                }
-            };
-            let own = leases
-                .into_iter()
-                .map(adopt)
-                .collect::<Result<Vec<_>, _>>()?;
+                    store.adopt(lease)?
+                });
+            }
             for lease in &own {
                 store.protect_upload(lease);
             }
+
             let root = own.first().ok_or(BlobError::Missing(hash))?;
             let info = blobs.describe(store.me, root.blob());
             // A listing that came without its files was shared as a file.
@@ -256,6 +258,7 @@ impl Blobs {
         let blob = self.resolve(prefix)?.1;
         let leases = store.get_declared(blob, settings.is_directory)?;
         store.sync(&leases)?;
+
         let sizes = || leases.iter().map(|lease| lease.blob().size);
         let total_bytes = sizes().sum();
         let quota_bytes = sizes().map(quota_bytes).sum();
@@ -266,6 +269,7 @@ impl Blobs {
             settings,
             replicas: Default::default(),
         };
+
         self.repair.pins.insert(pin, leases)?;
         Ok(self.describe(store.me, blob))
     }
@@ -336,6 +340,8 @@ impl Blobs {
     /// Returns the owner and the blob for a hash. Prefers this node's own copy to a hosted replica.
     fn resolve(&self, prefix: &str) -> Result<(NodeId, BlobRef), BlobError> {
         let shown: String = prefix.chars().take(80).collect();
+
+        // Padded with zeros, the prefix is the lowest hash that can match.
         let first = match format!("{prefix:0<64}").parse::<Hash>() {
             Ok(first) if prefix.len() >= PREFIX_DIGITS_MIN => first,
             _ => {
@@ -345,6 +351,8 @@ impl Blobs {
                 return Err(BlobError::Invalid(message));
             }
         };
+
+        // Two of this node's own blobs are enough to show that the prefix is ambiguous.
         let hosted = self
             .repair
             .hosted
@@ -359,11 +367,13 @@ impl Blobs {
             .map(|pin| pin.blob)
             .chain(self.store.own_from(first, 2));
         let known = hosted.chain(own.map(|blob| (self.store.me, blob)));
+
         let prefix = prefix.to_ascii_lowercase();
         let matching = known.filter(|(_, blob)| blob.hash.to_string().starts_with(&prefix));
         let mut found: BTreeMap<Hash, _> = matching
             .map(|(owner, blob)| (blob.hash, (owner, blob)))
             .collect();
+
         match (found.pop_first(), found.is_empty()) {
             (Some((_, only)), true) => Ok(only),
             (Some(_), false) => Err(BlobError::Invalid(format!(
@@ -382,6 +392,7 @@ impl Blobs {
         } else {
             None
         };
+
         let (is_directory, total_bytes) = pin
             .as_ref()
             .map(|pin| (pin.settings.is_directory, pin.total_bytes))
@@ -398,6 +409,7 @@ impl Blobs {
                         .fold(blob.size, |sum, file| sum.saturating_add(file.size)),
                 )
             });
+
         let is_complete = if is_directory {
             self.store.missing_bytes(owner, &[blob]) == 0
         } else {
@@ -405,6 +417,7 @@ impl Blobs {
                 .peek(owner, &blob)
                 .is_some_and(|file| file.is_complete())
         };
+
         let replicas = pin
             .as_ref()
             .map(|pin| pin.replicas.confirmed())
@@ -466,6 +479,7 @@ impl Blobs {
         let mut answers = stream::iter(nodes)
             .map(|node| self.transfer.ask(node, Find { hash }))
             .buffer_unordered(ASKED_MAX);
+
         while let Some(answer) = answers.next().await {
             match (answer, search.from) {
                 (
@@ -506,6 +520,7 @@ impl Blobs {
             .nodes
             .get(&me)
             .and_then(|node| roster.sectors.get(&node.record.sector?));
+
         let mut nodes: Vec<_> = match own {
             Some(sector) if is_large => sector
                 .nodes
@@ -514,6 +529,7 @@ impl Blobs {
                 .collect(),
             _ => roster.nodes.values().collect(),
         };
+
         nodes.retain(|node| node.record.id != me);
         nodes.sort_by_cached_key(|node| {
             (
@@ -521,6 +537,7 @@ impl Blobs {
                 node.record.service.is_away(),
             )
         });
+
         nodes
             .iter()
             .take(ASKED_MAX)

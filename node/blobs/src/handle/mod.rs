@@ -94,6 +94,7 @@ impl Blobs {
         let inbox = control
             .accept(lanes::BLOB.bulk())
             .map_err(|error| BlobError::Io(error.to_string()))?;
+
         let capacity = Capacity {
             quota_bytes: parts.quota_bytes,
             is_quota_soft: parts.is_quota_soft,
@@ -102,6 +103,7 @@ impl Blobs {
         let store = in_place(|| Store::open(&dir, me, capacity, metrics));
         let store =
             Arc::new(store.map_err(|error| BlobError::Io(format!("{}: {error}", dir.display())))?);
+
         let tickets = Arc::new(Tickets::new(me, context, key, roster.clone()));
         let transfer = Arc::new(Transfer::new(
             Arc::clone(&store),
@@ -118,6 +120,7 @@ impl Blobs {
             stop.clone(),
         )?;
         let hosted = Arc::new(hosted);
+
         let server = Arc::new(Server::new(
             &store,
             &tickets,
@@ -138,6 +141,7 @@ impl Blobs {
                 })
             },
         );
+
         let providers = Arc::clone(&server.providers);
         let repair = Arc::new(Repair {
             transfer: Arc::clone(&transfer),
@@ -158,6 +162,7 @@ impl Blobs {
                 })
             },
         );
+
         Ok(Self {
             store,
             tickets,

@@ -85,6 +85,8 @@ impl Blobs {
         {
             return self.adopt_all(sale.blob.hash, leases).await;
         }
+
+        // The seller's ledger may lag behind the buyer's, so wait until it has the purchase.
         let deadline = Instant::now() + self.transfer.stall_timeout;
         let (ticket, holders) = loop {
             match self.ask_seller(sale, Some(buyer)).await? {
@@ -97,6 +99,7 @@ impl Blobs {
                 }
             }
         };
+
         self.check_ticket(&ticket, &sale.blob)?;
         let leases = self
             .transfer

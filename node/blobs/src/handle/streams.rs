@@ -83,6 +83,7 @@ impl Blobs {
                 );
             }
             size += chunk.len() as u64;
+
             let store = Arc::clone(&self.store);
             let temp = Arc::clone(&temp);
             let write = move || {
@@ -91,6 +92,8 @@ impl Blobs {
                     .create(true)
                     .open(temp.path())?
                     .write_all(&chunk)?;
+
+                // A full chunk means that more may follow. A shorter one ends the upload.
                 if chunk.len() >= CHUNK_BYTES {
                     return store.make_room(size, 0).map(|()| None);
                 }
@@ -138,6 +141,7 @@ impl Blobs {
                     Some(file) => file,
                     None => File::open(lease.path())?,
                 };
+
                 let mut chunk =
                     Vec::with_capacity(lease.blob().size.min(CHUNK_BYTES as u64) as usize);
                 (&file).take(CHUNK_BYTES as u64).read_to_end(&mut chunk)?;
@@ -147,6 +151,8 @@ impl Blobs {
                         Some((store, lease, Some(file), hasher)),
                     )));
                 }
+
+                // Hold back the last chunk until the hash is verified.
                 if hasher.finalize() != lease.blob().hash.0 {
                     store.verify(&lease);
                     return Err(BlobError::Missing(lease.blob().hash));

@@ -89,6 +89,7 @@ impl HostedReplicas {
                 table.insert((replica.owner, replica.blob), Entry::new(replica, leases));
             }
         }
+
         Ok(Self {
             path,
             limit_bytes,
@@ -135,6 +136,7 @@ impl HostedReplicas {
         let key = (ticket.owner, blob);
         let now_ms = clock::monotonic().0;
         let expires_ms = clock::wall_ms() + REPLICA_LIFETIME.as_millis() as u64;
+
         let mut table = self.table.lock();
         if !table.contains_key(&key) {
             // An owner that never supplied its blob must not keep the space.
@@ -156,6 +158,7 @@ impl HostedReplicas {
                 return Ok(ReplicaStatus::Denied);
             }
         }
+
         let new = Replica {
             owner: ticket.owner,
             blob,
@@ -167,12 +170,15 @@ impl HostedReplicas {
             .entry(key)
             .or_insert_with(|| Entry::new(new, Vec::new()));
         let status = entry.status.clone();
+
+        // Only a renewal that gains enough time is worth a write to disk.
         let is_changed = expires_ms >= entry.replica.expires_ms + RENEWAL_MS_MIN
             || public.is_some() != entry.replica.public.is_some();
         entry.replica.public = public;
         if is_changed {
             entry.replica.expires_ms = expires_ms;
         }
+
         if status == ReplicaStatus::Denied {
             table.remove(&key);
         } else if now_ms >= entry.next_refresh_ms {
@@ -183,6 +189,7 @@ impl HostedReplicas {
             supervise::spawn("blob-replica", cancel.run_until_cancelled_owned(refresh));
         }
         drop(table);
+
         if is_changed || status == ReplicaStatus::Denied {
             self.save()?;
         }
@@ -220,6 +227,8 @@ impl HostedReplicas {
             .transfer
             .fetch_all(&ticket, blob, &[], limit_bytes)
             .await;
+
+        // Sync a new replica before reporting it as stored.
         let is_new = self
             .table
             .lock()
@@ -229,6 +238,7 @@ impl HostedReplicas {
             let store = Arc::clone(&self.transfer.store);
             result = on_pool(move || store.sync(&leases).map(|()| leases)).await;
         }
+
         let mut table = self.table.lock();
         let Some(entry) = table.get_mut(&key) else {
             return;

@@ -140,6 +140,7 @@ impl Pins {
     /// Adds a pin, or replaces one but keeps its replicas. Blocks.
     pub(crate) fn insert(&self, mut pin: Pin, leases: Vec<Lease>) -> Result<(), BlobError> {
         pin.settings.check()?;
+
         let mut table = self.table.lock();
         if let Some((old, _)) = table.get(&pin.blob.hash) {
             if old.settings.is_directory != pin.settings.is_directory {
@@ -161,6 +162,7 @@ impl Pins {
                  directory instead of its files"
             )));
         }
+
         table.insert(pin.blob.hash, (pin, leases));
         drop(table);
         self.changed.notify_one();

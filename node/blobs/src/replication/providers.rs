@@ -59,16 +59,13 @@ impl Providers {
         let roster = &transfer.roster.load();
         let me = transfer.store.me;
         let now = monotonic();
-        let due = {
-            let records = |hash: Hash| {
-                keepers(roster, &hash)
-                    .into_iter()
-                    .map(move |keeper| (keeper, hash))
-            };
-            self.announcements
-                .lock()
-                .due(public.into_iter().flat_map(records), now)
-        };
+        let records = public.into_iter().flat_map(|hash| {
+            keepers(roster, &hash)
+                .into_iter()
+                .map(move |keeper| (keeper, hash))
+        });
+        let due = self.announcements.lock().due(records, now);
+
         let announce = |(keeper, hash): (NodeId, Hash)| async move {
             let is_stored = if keeper == me {
                 self.insert(roster, me, hash, me)

@@ -62,6 +62,7 @@ impl Repair {
             let announcing = self.providers.announce(&self.transfer, self.public());
             others.extend(join(results.collect::<Vec<_>>(), announcing).await.0);
             checked = others;
+
             let missing = |pin: &Pin| {
                 usize::from(pin.settings.copies).saturating_sub(pin.replicas.confirmed().len())
             };
@@ -70,12 +71,14 @@ impl Repair {
                 .metrics
                 .missing_replicas
                 .set(checked.iter().map(missing).sum::<usize>() as i64);
+
             if is_round {
                 let store = Arc::clone(&self.transfer.store);
                 let hosted = Arc::clone(&self.hosted);
                 warn_on_error(on_pool(move || store.trim().and(hosted.expire())).await);
                 next_round = tokio::time::Instant::now() + self.interval;
             }
+
             let is_fetching = checked.iter().any(|pin| pin.replicas.is_fetching());
             tokio::select! {
                 () = tokio::time::sleep_until(next_round) => {}
@@ -143,12 +146,14 @@ impl Repair {
         let blobs: Option<Vec<BlobRef>> = restored
             .ok()
             .map(|leases| leases.iter().map(Lease::blob).collect());
+
         let mut replicas = pin.replicas.clone();
         let sample = blobs
             .as_ref()
             .and_then(|blobs| blobs.get(random() as usize % blobs.len().max(1)).copied());
         self.check_hosts(&pin, &mut replicas, pin.replicas.hosts(), sample)
             .await;
+
         // Without its own copy, this node has nothing to give to new hosts and needs all the old
         // ones.
         let mut surplus = Vec::new();
@@ -170,6 +175,8 @@ impl Repair {
             }
             surplus = replicas.trim(pin.settings.copies);
         }
+
+        // If the user removed the pin meanwhile, all of its hosts are surplus.
         if !self
             .pins
             .update(&pin.blob.hash, |pin, _| pin.replicas = replicas.clone())
@@ -179,6 +186,7 @@ impl Repair {
             let pins = Arc::clone(&self.pins);
             warn_on_error(on_pool(move || pins.save()).await);
         }
+
         self.release(pin.blob, surplus).await;
         Pin { replicas, ..pin }
     }
@@ -217,6 +225,7 @@ impl Repair {
             quota_bytes: pin.quota_bytes,
             public,
         };
+
         match self.transfer.ask(host, order).await {
             Ok(Some(ReplicaStatus::Stored)) if sample.size == 0 => return Check::Stored,
             Ok(Some(ReplicaStatus::Stored)) => {}
@@ -230,6 +239,8 @@ impl Repair {
                 return Check::Failed;
             }
         }
+
+        // Do not take the host's word for it: read one random block and verify it.
         let start = random() % sample.size / BLOCK_BYTES * BLOCK_BYTES;
         let end = sample.size.min(start + BLOCK_BYTES);
         let tree = (sample != pin.blob).then_some(pin.blob);

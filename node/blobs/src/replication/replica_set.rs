@@ -69,6 +69,7 @@ impl ReplicaSet {
             misses: 0,
             due_ms: now_ms.saturating_add(fetch_ms),
         };
+
         let host = match (check, self.0.remove(&node)) {
             (Check::Declined, _) | (Check::Failed, None) => return,
             (Check::Stored, _) => Host {
@@ -89,6 +90,7 @@ impl ReplicaSet {
                 ..host
             },
         };
+
         self.0.insert(node, host);
     }
 

@@ -69,6 +69,7 @@ impl Verified {
                 }
             }
         }
+
         if !encoded.is_empty() || content.len() as u64 != range.end - range.start {
             return None;
         }

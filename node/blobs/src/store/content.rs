@@ -79,16 +79,19 @@ impl Store {
     pub(crate) fn adopt(&self, lease: Lease) -> Result<Lease, BlobError> {
         let content = self.temp_file();
         let outboard = self.temp_file();
+
         let link = |from: &Path, to: &Path| {
             fs::hard_link(from, to).or_else(|_| fs::copy(from, to).map(drop))
         };
         link(lease.path(), content.path())?;
         let has_outboard = link(&lease.path().with_extension(OUTBOARD), outboard.path()).is_ok();
+
         let owner = lease.owner();
         let blob = lease.blob();
         drop(lease);
         // If a job or a replica uses the copy, both count towards the quota.
         drop(self.remove(owner, &blob));
+
         self.install(
             &self.reserve(self.me, blob)?,
             content.path(),
@@ -133,6 +136,7 @@ impl Store {
             *verified = Some(stamp(lease.path())?);
             lease.stored.is_complete.store(true, Ordering::Release);
         }
+
         for leftover in [content, &lease.path().with_extension(PARTIAL)] {
             // These files usually do not exist.
             let _ = fs::remove_file(leftover);
@@ -180,6 +184,7 @@ impl Store {
         if !lease.is_complete() || is_current(lease, verified) {
             return lease.is_complete();
         }
+
         let path = lease.path();
         let before = stamp(lease.path()).ok();
         let result = lease.stored.rehash();
@@ -197,6 +202,7 @@ impl Store {
             }
             Err(error) => tracing::warn!(path = %path.display(), %error, "cannot verify a blob"),
         }
+
         result.unwrap_or(false)
     }
 
@@ -218,6 +224,7 @@ impl Store {
             }
             .encode(range)
         };
+
         encode().or_else(|_| {
             let mut verified = lease.stored.verified.lock();
             // Another request may have rebuilt the outboard while this one waited for the lock.
@@ -226,6 +233,7 @@ impl Store {
                 if !self.check_locked(lease, &mut verified) {
                     return Err(ErrorKind::InvalidData.into());
                 }
+
                 let rebuilt = self.temp_file();
                 bao::hash(File::open(lease.path())?, blob.size, rebuilt.path())?;
                 fs::rename(rebuilt.path(), &outboard)?;

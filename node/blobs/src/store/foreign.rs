@@ -44,16 +44,10 @@ impl Store {
             .filter(|key| key.1.hash == hash)
             .copied()
             .collect();
-        let of_file = |lease: &Lease| {
-            if lease.is_complete() {
-                lease.blob().size
-            } else {
-                lease.partial().map_or(0, |partial| partial.present_bytes())
-            }
-        };
+
         let mut most_bytes = 0;
         for (owner, root) in copies {
-            let bytes: u64 = self.peek_all(owner, &root).iter().map(of_file).sum();
+            let bytes: u64 = self.peek_all(owner, &root).iter().map(present_bytes).sum();
             most_bytes = most_bytes.max(bytes);
         }
         most_bytes
@@ -107,4 +101,12 @@ impl Store {
         }
         usage
     }
+}
+
+/// Returns how many bytes of a file are on the disk.
+fn present_bytes(lease: &Lease) -> u64 {
+    if lease.is_complete() {
+        return lease.blob().size;
+    }
+    lease.partial().map_or(0, |partial| partial.present_bytes())
 }

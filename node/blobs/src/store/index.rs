@@ -237,6 +237,7 @@ impl<T> Index<T> {
         let Some(quota) = self.soft_quota_bytes.filter(|quota| self.bytes > *quota) else {
             return surplus;
         };
+
         let newest = self
             .by_use
             .values()
@@ -247,6 +248,7 @@ impl<T> Index<T> {
                 !self.is_leased(key) && entry.protected_until_ms.max(entry.kept_until_ms) <= now_ms
             })
             .collect();
+
         let needed_bytes = self.bytes - unused.iter().map(|(_, entry)| entry.bytes).sum::<u64>();
         let mut room_bytes = quota.saturating_sub(needed_bytes).max(quota / 4);
         let mut foreign_room_bytes = room_bytes / 4 * 3;
@@ -274,10 +276,15 @@ impl<T> Index<T> {
             quota_bytes: quota,
             disk_deficit_bytes,
         } = demand;
+
         let me = self.me;
         let stored_by = |owner| self.bytes_by_owner.get(&owner).copied().unwrap_or_default();
         let used_by = |owner| stored_by(owner).saturating_sub(self.exempt.of(owner));
         let used_bytes = self.bytes.saturating_sub(self.exempt.total());
+
+        // Each limit is the excess in bytes, the error if it remains, and the owners whose blobs
+        // may be evicted for it. One other owner may use half of the quota, and all other owners
+        // three quarters. Then come the whole quota and the disk.
         let limit = |used: u64, limit_bytes| {
             (
                 used.saturating_add(bytes).saturating_sub(limit_bytes),
@@ -293,10 +300,8 @@ impl<T> Index<T> {
             (limit(used_bytes, quota), &|_| true),
             ((disk_deficit_bytes, BlobError::DiskFull), &|_| true),
         ];
-        let mut victims = BTreeSet::new();
-        let mut skipped = Vec::new();
-        let mut freed = 0;
-        let mut result = Ok(());
+
+        // The first two limits do not apply to this node, and a soft quota leaves only the disk.
         let first_limit = match self.soft_quota_bytes {
             Some(_) => 3,
             None if owner == me => 2,
@@ -305,6 +310,11 @@ impl<T> Index<T> {
         let overdraft_bytes = self
             .soft_quota_bytes
             .map_or(0, |quota| used_bytes.saturating_sub(quota));
+
+        let mut victims = BTreeSet::new();
+        let mut skipped = Vec::new();
+        let mut freed = 0;
+        let mut result = Ok(());
         for ((excess, error), applies_to) in limits.into_iter().skip(first_limit) {
             let mut candidates = self.by_use.values().filter(|key| applies_to(key.0));
             let mut kept = Vec::new();
@@ -325,6 +335,8 @@ impl<T> Index<T> {
                     }
                 }
             }
+
+            // Entries that are meant to be kept go last, and only if the others were not enough.
             for key in kept {
                 let is_over_quota = error != BlobError::DiskFull || freed < overdraft_bytes;
                 if freed < excess && is_over_quota && victims.insert(key) {
@@ -333,10 +345,12 @@ impl<T> Index<T> {
                     skipped.push(key);
                 }
             }
+
             if freed < excess {
                 result = result.and(Err(error));
             }
         }
+
         // These entries are in use. Moving them to the end also saves the next search from visiting
         // them.
         for key in &skipped {

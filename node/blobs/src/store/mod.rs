@@ -98,11 +98,13 @@ impl Store {
         capacity: Capacity,
         metrics: BlobMetrics,
     ) -> io::Result<Self> {
+        // Temporary files of an earlier process are of no use.
         let temp = dir.join(TEMP_DIR);
         if temp.exists() {
             fs::remove_dir_all(&temp)?;
         }
         DirBuilder::new().recursive(true).mode(0o700).create(temp)?;
+
         let store = Self {
             me,
             capacity,
@@ -113,6 +115,7 @@ impl Store {
             index: Mutex::new(Index::new(me)),
             shared_trees: Mutex::new(SharedTrees::new()),
         };
+
         let mut index = store.index.lock();
         index.soft_quota_bytes = capacity.is_quota_soft.then_some(capacity.quota_bytes);
         for (key, written_bytes) in scan(dir)? {
@@ -129,6 +132,7 @@ impl Store {
             );
             index.protect(&key, store.startup_ends_ms);
         }
+
         store.report(&index);
         drop(index);
         Ok(store)
@@ -235,12 +239,14 @@ impl Store {
         let key = (owner, blob);
         let disk_deficit_bytes = self.disk_deficit_bytes(0)?;
         fs::create_dir_all(self.dir.join(owner.to_string()))?;
+
         let mut index = self.index.lock();
         let existing = index.touch(&key);
         let trash = match index.uncounted_bytes(&key) {
             0 => Vec::new(),
             bytes => self.evict(&mut index, owner, bytes, disk_deficit_bytes)?,
         };
+
         let stored = existing
             .unwrap_or_else(|| index.insert(key, Stored::new(owner, blob, self.path(&key), false)));
         index.count(&key, blob.size);
@@ -263,11 +269,13 @@ impl Store {
     ) -> Result<Lease, BlobError> {
         let key = (owner, blob);
         fs::create_dir_all(self.dir.join(owner.to_string()))?;
+
         let mut index = self.index.lock();
         let existing = index.touch(&key);
         for empty in index.end_abandoned_downloads() {
             drop(self.unlink(&mut index, &empty));
         }
+
         if index.uncounted_bytes(&key) > 0 {
             let bytes = index.awaited_bytes(&key);
             self.select_victims(
@@ -278,6 +286,7 @@ impl Store {
             )?;
             index.begin_download(key);
         }
+
         let stored = existing
             .unwrap_or_else(|| index.insert(key, Stored::new(owner, blob, self.path(&key), false)));
         Ok(Lease::new(stored))
@@ -290,11 +299,13 @@ impl Store {
             .disk()?
             .free_bytes
             .saturating_sub(self.capacity.disk_reserve_bytes);
+
         let mut index = self.index.lock();
         let missing = blobs
             .iter()
             .map(|blob| index.uncounted_bytes(&(owner, *blob)).min(blob.size));
         let bytes = missing.fold(0, u64::saturating_add);
+
         let disk_deficit_bytes = bytes.saturating_sub(spare_bytes);
         let demand = Demand {
             owner: self.me,
@@ -430,6 +441,8 @@ impl Store {
             )
         };
         let (mut victims, mut result) = select(quota_bytes);
+
+        // After a start, all blobs are protected for a while, so allow an overdraft of a quarter.
         if result.is_err() && now_ms < self.startup_ends_ms {
             quota_bytes += quota_bytes / 4;
             if let (fewer, Ok(())) = select(quota_bytes) {
@@ -437,6 +450,7 @@ impl Store {
                 result = Ok(());
             }
         }
+
         if bytes > 0
             && let Err(error) = result
         {
@@ -535,13 +549,6 @@ fn complete<'a>(entries: impl Iterator<Item = &'a Stored>, limit: usize) -> Vec<
 
 /// Returns the key and the size of each file in the owners' directories, oldest first.
 fn scan(dir: &Path) -> io::Result<Vec<(Key, u64)>> {
-    let parse = |path: &Path| {
-        let (hash, size) = path.file_stem()?.to_str()?.split_once('-')?;
-        Some(BlobRef {
-            hash: hash.parse().ok()?,
-            size: size.parse().ok()?,
-        })
-    };
     let mut found = Vec::new();
     for folder in fs::read_dir(dir)? {
         let folder = folder?;
@@ -550,7 +557,7 @@ fn scan(dir: &Path) -> io::Result<Vec<(Key, u64)>> {
         };
         for file in fs::read_dir(folder.path())? {
             let file = file?;
-            if let Some(blob) = parse(&file.path()) {
+            if let Some(blob) = blob_of_path(&file.path()) {
                 let metadata = file.metadata()?;
                 // A partial file may have holes.
                 let written_bytes = metadata.blocks().saturating_mul(512);
@@ -558,9 +565,19 @@ fn scan(dir: &Path) -> io::Result<Vec<(Key, u64)>> {
             }
         }
     }
+
     found.sort_unstable();
     Ok(found
         .into_iter()
         .map(|(_, key, written_bytes)| (key, written_bytes))
         .collect())
+}
+
+/// Parses a file name of the form `HASH-SIZE`, with any extension.
+fn blob_of_path(path: &Path) -> Option<BlobRef> {
+    let (hash, size) = path.file_stem()?.to_str()?.split_once('-')?;
+    Some(BlobRef {
+        hash: hash.parse().ok()?,
+        size: size.parse().ok()?,
+    })
 }

@@ -46,6 +46,8 @@ impl Partial {
             content: open(content)?,
             outboard,
         };
+
+        // Encoding a range verifies it, which shows what an earlier attempt has written.
         let written = file.content.metadata()?.len();
         let mut present = ByteRanges::empty();
         for start in (0..written.min(blob.size)).step_by(SCAN_BYTES as usize) {
@@ -54,6 +56,7 @@ impl Partial {
                 present |= ByteRanges::from(range);
             }
         }
+
         Ok(Self {
             file,
             present: Mutex::new(present),

@@ -207,6 +207,7 @@ impl Store {
             .filter(|blob| self.shared_tree(owner, blob).is_none())
             .collect();
         let roots: Vec<Lease> = all.iter().filter_map(complete).collect();
+
         let mut budget_bytes = TREE_BYTES_MAX as u64;
         for root in roots {
             let Some(left_bytes) = budget_bytes.checked_sub(root.blob().size) else {
@@ -217,6 +218,7 @@ impl Store {
                 all.extend(files);
             }
         }
+
         all.iter()
             .filter(|blob| complete(blob).is_none())
             .fold(0, |sum, blob| sum.saturating_add(blob.size))

@@ -47,6 +47,7 @@ impl Download<'_> {
         let Claim { ticket, blob, .. } = self.claim;
         let store = &self.transfer.store;
         let stall_ms = self.transfer.stall_timeout.as_millis() as u64;
+
         let present = self
             .partial
             .map_or_else(ByteRanges::empty, |partial| partial.present());
@@ -64,6 +65,7 @@ impl Download<'_> {
                 .chain([ticket.owner])
                 .filter(|node| *node != store.me),
         );
+
         let result = self.follow(&mut plan).await;
         for (node, reason) in plan.dropped() {
             tracing::debug!(blob = %blob.hash.short(), %node, reason, "dropped a holder");
@@ -78,6 +80,7 @@ impl Download<'_> {
         if plan.start_locating() {
             events.push(self.locate().map(Event::Located).boxed());
         }
+
         while !plan.is_complete() {
             if plan.has_failed() {
                 let reasons: Vec<_> = plan
@@ -90,6 +93,9 @@ impl Download<'_> {
                     reasons: reasons.join("; "),
                 });
             }
+
+            // Wait for room in each ready holder's window. The range is chosen only once there is
+            // room.
             for node in plan
                 .ready(clock::monotonic().0)
                 .into_iter()
@@ -98,10 +104,12 @@ impl Download<'_> {
                 let room = self.transfer.in_flight.acquire(node, self.claim.blob.size);
                 events.push(room.map(move |grant| Event::Granted(node, grant)).boxed());
             }
+
             let event = tokio::select! {
                 Some(event) = events.next() => event,
                 () = tokio::time::sleep(Duration::from_millis(POLL_MS)) => continue,
             };
+
             let now_ms = clock::monotonic().0;
             match event {
                 Event::Located(holders) => plan.on_located(holders),

@@ -106,7 +106,10 @@ impl Transfer {
         if let Some(lease) = self.store.get_if_verified(owner, &blob) {
             return Ok(lease);
         }
+
         let called_us = clock::monotonic_us();
+
+        // A complete copy that is not verified yet must be hashed, which blocks.
         if self
             .store
             .peek(owner, &blob)
@@ -117,6 +120,7 @@ impl Transfer {
                 return Ok(lease);
             }
         }
+
         if blob == BlobRef::of(&[]) {
             return self.on_disk(move |store| store.put(owner, &[])).await;
         }
@@ -128,6 +132,7 @@ impl Transfer {
         {
             return Err(BlobError::Missing(blob.hash));
         }
+
         let _place = self.downloads.of(owner).acquire(1).await;
         // The box keeps the callers small while they wait for a place.
         Box::pin(self.download_once(
@@ -156,6 +161,7 @@ impl Transfer {
         let blob = claim.blob;
         // This reads and writes no content, so it takes less time than a hop to another thread.
         let lease = self.store.admit_download(owner, blob, wanted_by)?;
+
         let mut last_failure = lease.download().lock().await;
         if lease.is_complete() {
             return Ok(lease.renewed());
@@ -166,6 +172,7 @@ impl Transfer {
         {
             return Err(error.clone());
         }
+
         let result = self.download(&lease, &claim, holders, wanted_by).await;
         *last_failure = result
             .as_ref()
@@ -214,6 +221,7 @@ impl Transfer {
         let owner = ticket.owner;
         let called_us = clock::monotonic_us();
         let lease = self.fetch(ticket, None, root, holders, owner).await?;
+
         let mut last_failure = lease.download().lock().await;
         if let Some(tree) = self.store.shared_tree(owner, &root) {
             return Ok(tree);
@@ -224,6 +232,7 @@ impl Transfer {
         {
             return Err(error.clone());
         }
+
         let result = self.fetch_listed(ticket, &lease, holders).await;
         *last_failure = result
             .as_ref()
@@ -242,12 +251,14 @@ impl Transfer {
         let store = Arc::clone(&self.store);
         let listed = root.clone();
         let read = move || store.listing(&listed).map(|tree| distinct_files(&tree));
+
         // A listing of one block has just been written or checked, so it is in the page cache.
         let files = if root.blob().size <= BLOCK_BYTES {
             read()?
         } else {
             on_pool(read).await?
         };
+
         let mut leases = self
             .fetch_files(ticket, root.clone(), files, holders, ticket.owner)
             .await?;
@@ -269,6 +280,7 @@ impl Transfer {
         let tree = Some(root.blob());
         let mut leases = vec![root];
         let mut missing = Vec::new();
+
         // Each fetch looks for its file too, but many such checks would hold up the async thread.
         if files.len() > READS_MAX {
             let checked = on_pool(move || {
@@ -284,6 +296,7 @@ impl Transfer {
         } else {
             missing.extend(files);
         }
+
         self.store.check_disk_for(owner, &missing)?;
         let fetches =
             stream::iter(missing).map(|blob| self.fetch(ticket, tree, blob, holders, wanted_by));
@@ -338,27 +351,18 @@ impl Transfer {
         limit_bytes: u64,
         wanted_by: NodeId,
     ) -> Result<Vec<Lease>, BlobError> {
-        let fits = |files: &BTreeSet<BlobRef>| {
-            let bytes = files.iter().fold(quota_bytes(blob.size), |sum, it| {
-                sum.saturating_add(quota_bytes(it.size))
-            });
-            if bytes <= limit_bytes {
-                Ok(())
-            } else {
-                Err(BlobError::Full { bytes, limit_bytes })
-            }
-        };
-        fits(&BTreeSet::new())?;
+        check_fit(blob, &BTreeSet::new(), limit_bytes)?;
         let root = self.fetch(ticket, None, blob, holders, wanted_by).await?;
         if !ticket.covers_files_of(&blob.hash) {
             return Ok(vec![root]);
         }
+
         let listed = root.clone();
         let files = self
             .on_disk(move |store| store.files(&listed))
             .await?
             .unwrap_or_default();
-        fits(&files)?;
+        check_fit(blob, &files, limit_bytes)?;
         self.fetch_files(ticket, root, files, holders, wanted_by)
             .await
     }
@@ -371,4 +375,15 @@ impl Transfer {
         let store = Arc::clone(&self.store);
         on_pool(move || work(&store)).await
     }
+}
+
+/// Fails if a blob and the files that it lists take more than `limit_bytes` of the quota.
+fn check_fit(root: BlobRef, files: &BTreeSet<BlobRef>, limit_bytes: u64) -> Result<(), BlobError> {
+    let bytes = files.iter().fold(quota_bytes(root.size), |sum, file| {
+        sum.saturating_add(quota_bytes(file.size))
+    });
+    if bytes > limit_bytes {
+        return Err(BlobError::Full { bytes, limit_bytes });
+    }
+    Ok(())
 }

@@ -211,6 +211,7 @@ impl Plan {
             self.missing -= ByteRanges::from(range.clone());
             self.written_bytes += bytes;
         }
+
         let Some(holder) = self.holders.get_mut(&node) else {
             return;
         };
@@ -223,6 +224,7 @@ impl Plan {
             .extract_if(.., |(open, _)| open == range)
             .next()
             .map_or(now_ms, |(_, at)| at);
+
         let whole_blocks = |bytes: u64| {
             if bytes >= self.size {
                 self.size
@@ -263,6 +265,8 @@ impl Plan {
                 reason
             }
         };
+
+        // The holder delivered nothing. Drop it if that has lasted for the stall timeout.
         if now_ms >= *holder.waiting_since_ms.get_or_insert(now_ms) + self.stall_ms {
             self.drop_holder(node, reason);
         }
@@ -310,6 +314,7 @@ impl Plan {
         if is_full || now_ms < holder.paused_until_ms || self.is_late(now_ms, holder) {
             return None;
         }
+
         let mut may_fill = needed.start < holder.available;
         if node == self.origin && self.is_origin_spared(now_ms) {
             if self.is_locating || self.origin_bytes_per_ms.is_some() {
@@ -317,6 +322,7 @@ impl Plan {
             }
             may_fill = false;
         }
+
         if may_fill {
             return Some(needed.start..needed.end.min(holder.available));
         }
@@ -339,6 +345,7 @@ impl Plan {
                     .is_some_and(|since_ms| now_ms >= since_ms + self.late_ms() / 4)
         };
         let is_healthy = |holder: &Holder| !has_failed(holder) && !self.is_late(now_ms, holder);
+
         let elapsed_ms = now_ms.saturating_sub(self.started_ms + self.late_ms());
         let is_behind =
             self.written_bytes < self.origin_bytes_per_ms.unwrap_or_default() * elapsed_ms / 2;
