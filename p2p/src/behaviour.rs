@@ -98,6 +98,7 @@ impl Behaviour {
             kad: kademlia(local, &config.chain),
             gossip: gossip::build(config, ids, registry)?,
         };
+
         Ok(Self {
             refused: allow_block_list::Behaviour::default(),
             inbound_slots: inbound_limits::Behaviour::new(config),
@@ -127,6 +128,7 @@ fn lan_discovery(config: &Config, enable_ipv6: bool) -> Option<mdns::tokio::Beha
     if !(config.is_membership_closed && config.discovers_lan && has_family) {
         return None;
     }
+
     // A node queries whenever it gets a new address, so the default of five minutes is enough.
     let settings = mdns::Config {
         enable_ipv6,
@@ -167,6 +169,7 @@ fn kademlia(local: PeerId, chain: &str) -> kad::Behaviour<kad::store::MemoryStor
         max_providers_per_key: 0,
         max_provided_keys: 0,
     };
+
     let mut config = kad::Config::new(kad_protocol(chain));
     config
         .set_record_filtering(kad::StoreInserts::FilterBoth)
@@ -182,6 +185,7 @@ fn kademlia(local: PeerId, chain: &str) -> kad::Behaviour<kad::store::MemoryStor
         .set_replication_factor(LOOKUP_CLOSEST_PEERS)
         .set_periodic_bootstrap_interval(None)
         .set_query_timeout(Duration::from_secs(10));
+
     let store = kad::store::MemoryStore::with_config(local, store_config);
     let mut behaviour = kad::Behaviour::with_config(local, store, config);
     behaviour.set_mode(Some(kad::Mode::Server));
@@ -209,6 +213,7 @@ pub(crate) fn swarm(
     let (circuits, relayed) = relay::client::new(config.keypair.public().to_peer_id());
     let transport = transport::build(config, circuits, Arc::clone(bulk), directory)?;
     let behaviour = Behaviour::new(config, ids, relayed, streams, registry)?;
+
     let spawner = bulk.sockets.spawner.clone();
     let run = move |task| spawner.spawn("connection", TaskKind::Stream, task);
     let swarm_config = libp2p::swarm::Config::with_executor(run)
@@ -219,12 +224,14 @@ pub(crate) fn swarm(
         })
         .with_max_negotiating_inbound_streams(MAX_NEGOTIATING_STREAMS)
         .with_per_connection_event_buffer_size(CONNECTION_EVENTS);
+
     let mut swarm = Swarm::new(
         transport,
         behaviour,
         config.keypair.public().to_peer_id(),
         swarm_config,
     );
+
     // Relay clients reject a reservation that contains no relay address. No node dials that
     // address.
     swarm.add_external_address(tcp_address(Ipv4Addr::UNSPECIFIED.into(), 0));

@@ -191,6 +191,7 @@ pub(crate) fn build(
             .prune_backoff(PUBLIC_BACKOFF)
             .unsubscribe_backoff(PUBLIC_BACKOFF);
     }
+
     let gossip = builder
         .protocol_id_prefix(format!("/mesh30k/{}/gossip", config.chain))
         .validation_mode(ValidationMode::Anonymous)
@@ -208,6 +209,7 @@ pub(crate) fn build(
         .heartbeat_initial_delay(Duration::from_millis(100))
         .build()
         .map_err(|e| refused(&e))?;
+
     let filter = MaxCountSubscriptionFilter {
         filter: ChainTopics::new(&config.chain),
         max_subscribed_topics: MAX_TOPICS,

@@ -77,6 +77,7 @@ impl HolePunches {
         {
             *witnesses.entry(*socket).or_default() += 1;
         }
+
         let mut sockets: Vec<SocketAddr> = witnesses.keys().copied().collect();
         sockets.sort_by_key(|socket| Reverse(witnesses.get(socket)));
         sockets.truncate(ADDRESSES_MAX);

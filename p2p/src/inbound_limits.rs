@@ -153,6 +153,7 @@ impl InboundSlots {
                 HANDSHAKES_PER_MINUTE,
             ),
         };
+
         let alike = || {
             self.handshakes
                 .values()
@@ -169,6 +170,7 @@ impl InboundSlots {
             );
             return Err(NoSlot::Handshakes);
         }
+
         let in_minute = self.of_minute.entry((kept_for, prefix)).or_default();
         if *in_minute >= in_minute_max {
             tracing::debug!(
@@ -178,6 +180,7 @@ impl InboundSlots {
             );
             return Err(NoSlot::Handshakes);
         }
+
         *in_minute = in_minute.saturating_add(1);
         self.handshakes.insert(id, (kept_for, prefix));
         Ok(())
@@ -193,6 +196,7 @@ impl InboundSlots {
         classifier: &PeerClassifier,
     ) -> Result<(), NoSlot> {
         self.handshakes.remove(&id);
+
         let mut pool = Pool::new(self.shares);
         let remote = |peer, prefix| Remote {
             peer,
@@ -202,6 +206,7 @@ impl InboundSlots {
         for (peer, prefix) in self.connections.values() {
             pool.add(&remote(*peer, *prefix), 1);
         }
+
         if !pool.take(&remote(peer, prefix), 1) {
             let _span = peer_span(&peer).entered();
             tracing::debug!(?prefix, open = self.connections.len(), limits = ?self.shares, "no free inbound slot");
@@ -223,6 +228,7 @@ impl InboundSlots {
         if self.on_connection(id, peer, prefix, classifier).is_ok() {
             return Ok(());
         }
+
         let remote = |peer, prefix| Remote {
             peer,
             prefix,
@@ -237,6 +243,7 @@ impl InboundSlots {
         for other in held.values() {
             pool.add(other, 1);
         }
+
         let (evicted, victim) = replace_crowded(&mut pool, &mut held, &remote(peer, prefix))
             .ok_or(NoSlot::Connections)?;
         self.connections.remove(&victim);
@@ -267,6 +274,7 @@ impl InboundSlots {
                         age,
                     })
                 });
+
             let victim = guest_eviction::victim(&guests.collect::<Vec<_>>(), prefix)
                 .ok_or(NoSlot::Connections)?;
             self.evicted.extend(
@@ -276,6 +284,7 @@ impl InboundSlots {
             );
             self.on_connection(id, peer, prefix, classifier)?;
         }
+
         self.established.insert(id, now);
         Ok(())
     }
@@ -342,6 +351,7 @@ impl Behaviour {
             inbound_slots.shares = PRIVATE_SHARES;
             connections_max = usize::MAX;
         }
+
         Self {
             inbound_slots,
             hosts: KnownHosts::default(),
@@ -368,6 +378,7 @@ impl Behaviour {
                 );
             }
         }
+
         if self.counted.len() < self.connections_max || self.reserved.contains(peer) {
             return Ok(());
         }
@@ -376,6 +387,7 @@ impl Behaviour {
         if self.counted.len() < self.connections_max {
             return Ok(());
         }
+
         let _span = peer_span(peer).entered();
         tracing::debug!(
             open = self.counted.len(),
@@ -431,6 +443,7 @@ impl NetworkBehaviour for Behaviour {
                 .map_err(ConnectionDenied::new)?;
             return Ok(dummy::ConnectionHandler);
         }
+
         self.check_total(&peer)?;
         let prefix = AddressPrefix::of(remote);
         let admitted = if self.is_membership_closed {
@@ -481,6 +494,7 @@ impl NetworkBehaviour for Behaviour {
         {
             self.expect_from(peer_id, endpoint.get_remote_address());
         }
+
         match event {
             FromSwarm::ConnectionEstablished(ConnectionEstablished {
                 peer_id,

@@ -144,6 +144,7 @@ impl<B: NetworkBehaviour> NetworkBehaviour for MembersOnly<B> {
             FromSwarm::AddressChange(change) if !self.serves(change.connection_id) => return,
             _ => event,
         };
+
         self.inner.on_swarm_event(shown);
     }
 
@@ -191,6 +192,7 @@ impl<B: NetworkBehaviour> NetworkBehaviour for MembersOnly<B> {
                             .map(|(id, _)| *id)
                             .max(),
                     };
+
                     if let Some(handler) = id.map(NotifyHandler::One) {
                         return Poll::Ready(ToSwarm::NotifyHandler {
                             peer_id,

@@ -57,6 +57,7 @@ impl MessageIds {
         hasher.update(topic.as_bytes());
         hasher.update(&message.data);
         let mut id = hasher.finalize().as_bytes().to_vec();
+
         let drops = self.drops.lock();
         let is_recent = drops
             .last_at

@@ -23,6 +23,7 @@ impl Collector for CounterCollector {
                 encoder.encode_descriptor(&name, "see NodeCounters", None, MetricType::Counter)?;
             ConstCounter::new(value).encode(metric)?;
         }
+
         for (position, (name, _)) in LaneCounters::default().named().into_iter().enumerate() {
             let name = format!("mesh30k_p2p_lane_{name}");
             let mut family =

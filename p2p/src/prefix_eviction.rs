@@ -28,15 +28,18 @@ pub(crate) fn replace_crowded(
         .filter(|(_, remote)| remote.class < PeerClass::Validator);
     let mut victims: Vec<(ConnectionId, Remote)> =
         evictable.map(|(id, remote)| (*id, *remote)).collect();
+
     let mut crowds: BTreeMap<AddressPrefix, usize> = BTreeMap::new();
     for (_, remote) in &victims {
         let crowd = crowds.entry(remote.prefix).or_default();
         *crowd = crowd.saturating_add(1);
     }
+
     let crowd_of = |remote: &Remote| crowds.get(&remote.prefix).copied().unwrap_or(0);
     let crowd_min = crowd_of(newcomer).saturating_add(2);
     victims.retain(|(_, remote)| crowd_of(remote) >= crowd_min);
     victims.sort_by_cached_key(|(id, remote)| Reverse((crowd_of(remote), *id)));
+
     // The first victim's place may be of no use, for example if only the share of unregistered
     // peers is exhausted.
     for (id, victim) in victims {

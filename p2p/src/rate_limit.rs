@@ -127,6 +127,7 @@ impl Uses {
         if remote.class < from {
             return Err(RateLimitError::PeerClass { name, from });
         }
+
         if self
             .since
             .is_none_or(|since| now.saturating_duration_since(since) >= MINUTE)
@@ -137,6 +138,7 @@ impl Uses {
                 one.of_minute.clear();
             }
         }
+
         let one = self
             .by_name
             .entry(name)

@@ -66,6 +66,7 @@ pub(crate) fn server(config: &Config) -> relay::Behaviour {
         let classifier = config.classifier.clone();
         Box::new(move |peer, _: &Multiaddr, _| classifier.of(&peer) >= PeerClass::Member)
     };
+
     let circuits = CircuitLimits::of(config);
     let mut limits = relay::Config {
         // No limit is needed here. Each reservation needs a connection, and connections are already

@@ -57,6 +57,7 @@ pub(crate) async fn lookup(
         Some(Protocol::Dns6(name)) => (name.into_owned(), IpAddr::is_ipv6),
         _ => return Ok(Vec::new()),
     };
+
     let permit = lookups.acquire().await.map_err(io::Error::other)?;
     let (answer, found) = oneshot::channel();
     // The runtime would wait for one of its own blocking threads when the node stops.
@@ -66,6 +67,7 @@ pub(crate) async fn lookup(
             let _ = answer.send((name, 0).to_socket_addrs());
             drop(permit);
         })?;
+
     let sockets = found.await.map_err(io::Error::other)??;
     Ok(sockets
         .map(|socket| socket.ip().to_canonical())

@@ -88,6 +88,7 @@ impl Pool {
                 };
                 taken.saturating_add(amount) > limit / divisor
             });
+
         let holds_some = [PeerClass::Unregistered, PeerClass::Member]
             .into_iter()
             .any(|class| self.taken.contains_key(&Scope::Range(remote.prefix, class)));
@@ -131,6 +132,7 @@ impl Pool {
             prefix,
             class,
         } = *remote;
+
         let of_prefix = match class {
             PeerClass::Validator => {
                 return [
@@ -143,6 +145,7 @@ impl Pool {
             PeerClass::Member => of_prefix.saturating_mul(CLASS_MULTIPLIER),
             PeerClass::Unregistered => of_prefix,
         };
+
         [
             Some((Scope::Peer(peer), of_peer)),
             remote

@@ -42,6 +42,7 @@ pub fn spawn(mut config: Config) -> Result<(Control, Events), SpawnError> {
     config.check()?;
     transport::drop_unsupported(&mut config.listen);
     let runtime = Handle::try_current().map_err(|_| SpawnError::NoRuntime)?;
+
     let mut registry = Registry::default();
     let metrics = Metrics::new(&mut registry);
     let spawner = config
@@ -113,6 +114,7 @@ pub fn spawn(mut config: Config) -> Result<(Control, Events), SpawnError> {
         buffers: BufferBudget::new(config.is_membership_closed),
         workers: Default::default(),
     });
+
     registry.register_collector(Box::new(CounterCollector(Arc::clone(&hub.counters))));
     let wiring = Wiring {
         hub: Arc::clone(&hub),

@@ -89,6 +89,7 @@ impl Table {
             Direction::Inbound
         };
         let simultaneous = self.simultaneous;
+
         let entry = self.peers.entry(peer).or_default();
         let same_path = entry
             .connections
@@ -105,6 +106,7 @@ impl Table {
                 Some(new.id)
             }
         });
+
         entry.connections.push(new);
         if !entry.verified {
             self.unverified.insert(peer);
@@ -245,6 +247,7 @@ impl Table {
         let Some(entry) = self.peers.get_mut(peer) else {
             return false;
         };
+
         if let Some(sample) = rtt
             && entry.active().is_some_and(|active| active.id == id)
         {
@@ -255,6 +258,7 @@ impl Table {
                 .map(|(_, estimate)| estimate);
             entry.round_trip = Some((id, RoundTrip::updated(before, sample)));
         }
+
         let Some(connection) = entry.connections.iter_mut().find(|c| c.id == id) else {
             return false;
         };

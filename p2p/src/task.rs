@@ -135,6 +135,7 @@ impl Task {
             .handshake
             .saturating_mul(2)
             .saturating_add(timing.identify);
+
         let mut task = Self {
             table: Table::new(*swarm.local_peer_id(), timing.handshake, timing.identify),
             redial: Redial::new(
@@ -237,6 +238,7 @@ impl Task {
         {
             tracing::debug!("a listener has not found a network interface yet");
         }
+
         let sleep = tokio::time::sleep(Duration::ZERO);
         tokio::pin!(sleep);
         let mut steps = 0_u32;
@@ -255,17 +257,20 @@ impl Task {
                 () = &mut sleep => {}
                 () = self.shutdown.cancelled() => break,
             }
+
             let now = clock::now();
             self.on_time(now);
             let wakeup = self.next_wakeup();
             if sleep.deadline().into_std() != wakeup {
                 sleep.as_mut().reset(wakeup.into());
             }
+
             steps = steps.wrapping_add(1);
             if steps.is_multiple_of(BUDGET_STEPS) {
                 tokio::task::yield_now().await;
             }
         }
+
         Box::pin(self.close()).await;
     }
 
@@ -310,10 +315,12 @@ impl Task {
         for target in self.redial.due(now) {
             self.dial_target(target);
         }
+
         self.on_members_time(now);
         self.initiate_punches(now);
         self.relays
             .reserve(now, |circuit| self.swarm.listen_on(circuit).ok());
+
         for pending in self.validations.overdue(now) {
             self.count().validations_missing.one();
             self.report_validation(
@@ -322,6 +329,7 @@ impl Task {
                 gossip::ValidationResult::Ignore,
             );
         }
+
         for peer in self.strikes.expired_bans(now) {
             let _span = peer_span(&peer).entered();
             tracing::debug!("ban expired");
@@ -333,6 +341,7 @@ impl Task {
             self.count().truncated_frames.one();
             self.strike(now, peer, Violation::Truncated);
         }
+
         for peer in self.table.unidentified(now) {
             let _span = peer_span(&peer).entered();
             tracing::debug!(timeout = ?self.timing.identify, "refused peer: it did not identify its network in time");
@@ -340,6 +349,7 @@ impl Task {
             self.strikes.refuse_silent(now, peer, self.timing.identify);
             self.disconnect(peer, Refusal::Unidentified);
         }
+
         if self.next_discovery <= now {
             self.discover(now);
         }
@@ -370,6 +380,7 @@ impl Task {
         if self.table.verified_count() >= self.wanted_peers() {
             return;
         }
+
         // This fails if no peers are known yet. The bootstrap addresses are redialled
         // independently.
         let _ = self.services().kad.bootstrap();
@@ -436,12 +447,14 @@ impl Task {
         let _span = peer.map(|peer| peer_span(&peer).entered());
         tracing::debug!(reason = with_causes(error), "dial failed");
         let now = clock::now();
+
         if let Some(peer) = peer
             && purpose.hole_punch.is_some()
         {
             self.count().hole_punches_failed.one();
             return self.choose_path(now, peer);
         }
+
         self.count().dial_failures.one();
         if let Some(address) = purpose.target {
             self.redial.failed(now, &Target::Address(address));

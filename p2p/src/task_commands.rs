@@ -102,6 +102,7 @@ impl Task {
         if peer == *self.swarm.local_peer_id() {
             return;
         }
+
         for address in addresses {
             self.swarm
                 .behaviour_mut()
@@ -109,12 +110,14 @@ impl Task {
                 .expect_from(peer, &address);
             self.configured.add(peer, split_peer(address).0);
         }
+
         self.swarm.behaviour_mut().limits.bypass_peer_id(&peer);
         self.swarm
             .behaviour_mut()
             .inbound_slots
             .reserved
             .insert(peer);
+
         let connected = self.table.direct_address(&peer).map(|_| peer);
         if !self
             .redial

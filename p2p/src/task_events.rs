@@ -55,6 +55,7 @@ impl Task {
                 } else {
                     address
                 };
+
                 tracing::debug!(%address, ?direction, "connection established");
                 self.planned.established(connection_id, &endpoint);
                 self.on_established(peer_id, connection_id, direction, address);
@@ -171,6 +172,7 @@ impl Task {
             bulk.main_closed(peer, duplicate);
             self.swarm.close_connection(duplicate);
         }
+
         if self.table.direct_address(&peer).is_some() {
             self.redial.connected(peer, purpose.target.as_ref());
         }
@@ -180,6 +182,7 @@ impl Task {
         if self.hub.is_membership_closed {
             self.on_private_connection(peer, id, direction);
         }
+
         if let Some(outcome) = purpose.outcome {
             let _ = outcome.send(Ok(()));
         }
@@ -195,6 +198,7 @@ impl Task {
             .closed(&peer, id, closed != Closed::OthersRemain);
         self.choose_path(clock::now(), peer);
         self.classify_link(peer);
+
         if self.table.direct_address(&peer).is_none() {
             self.relays.disconnected(&peer);
             self.redial.disconnected(clock::now(), &peer);
@@ -202,6 +206,7 @@ impl Task {
         if self.hub.is_membership_closed {
             self.on_private_connection_closed(peer, id);
         }
+
         match closed {
             Closed::Unknown => return,
             Closed::OthersRemain => return self.refresh(&peer),
@@ -281,6 +286,7 @@ impl Task {
             self.refuse(clock::now(), peer, Refusal::ForeignChain { theirs });
             return;
         }
+
         self.note_version(peer, crate::Version::parse(&info.agent_version));
         if let Some(remote) = self.table.direct_address(&peer).cloned() {
             let is_relay = info.protocols.contains(&relay::HOP_PROTOCOL_NAME);
@@ -332,6 +338,7 @@ impl Task {
         // Store addresses only for registered peers, so that a Sybil attack with free identities
         // evicts nothing.
         let is_kept = self.hub.classifier.of(&peer) >= PeerClass::Member;
+
         for address in info
             .listen_addrs
             .into_iter()
@@ -351,6 +358,7 @@ impl Task {
     fn on_gossip(&mut self, from: PeerId, id: &MessageId, message: gossipsub::Message) {
         let room = self.events.capacity() > EVENT_RESERVE;
         let name = self.topics.name(&message.topic).map(str::to_owned);
+
         // Like a validator, a peer that this node chose has a share that no other peer can use.
         let class = if self.redial.is_reserved(&from) {
             PeerClass::Validator
@@ -362,6 +370,7 @@ impl Task {
             prefix: self.hub.directory.prefix(&from),
             class,
         };
+
         let token = if name.is_some() && room {
             self.validations.add(clock::now(), id.clone(), remote)
         } else {
@@ -380,6 +389,7 @@ impl Task {
             self.report_validation(id, &from, ValidationResult::Ignore);
             return;
         };
+
         self.count().gossip_received.one();
         self.tell(Event::Gossip {
             topic,

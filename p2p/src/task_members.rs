@@ -87,6 +87,7 @@ impl Task {
             self.members.relayed.remove(peer);
             self.unreserve(*peer);
         }
+
         for (peer, addresses) in members {
             for address in &addresses {
                 self.swarm
@@ -116,6 +117,7 @@ impl Task {
                 }
             }
         }
+
         self.members
             .deadlines
             .reclassify(now, |peer| self.hub.is_guest(peer));
@@ -142,6 +144,7 @@ impl Task {
         {
             return;
         }
+
         let published = self.members.published.get(&peer);
         let on_lan = published
             .map(|_| self.members.on_lan.of(&peer))
@@ -153,6 +156,7 @@ impl Task {
             .chain(on_lan)
             .chain(self.addresses_of(&peer));
         let addresses: BTreeSet<Multiaddr> = all.filter(|address| !is_relayed(address)).collect();
+
         if addresses.is_empty() {
             return self.retry_later(clock::now(), peer, Route::Direct);
         }
@@ -233,15 +237,18 @@ impl Task {
         if is_guest {
             tracing::debug!(time_limit = ?stay, "peer is not a member; connected as a guest");
         }
+
         self.members
             .deadlines
             .established(id, peer, is_guest.then(|| now + stay));
+
         // The peer's class may have changed since the handlers were chosen.
         self.members
             .deadlines
             .reclassify(now, |peer| self.hub.is_guest(peer));
         self.members.relayed.connected(peer, None);
         self.members.relayed.accepted(&peer);
+
         // The key proves membership, so there is no need to wait for identify. A peer that regards
         // this node as a guest would not answer it.
         self.verify(peer);
@@ -278,6 +285,7 @@ impl Task {
                 }
             }
         }
+
         let Behaviour {
             lan_ipv4, lan_ipv6, ..
         } = self.swarm.behaviour_mut();

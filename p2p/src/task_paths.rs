@@ -102,6 +102,7 @@ impl Task {
         if own.is_empty() || interfaces.is_empty() || self.table.direct_address(&peer).is_some() {
             return None;
         }
+
         let permits = self
             .hole_punches
             .admit(self.hub.local, peer, self.hub.classifier.of(&peer));
@@ -120,6 +121,7 @@ impl Task {
                 self.choose_path(now, peer);
                 continue;
             };
+
             let hub = Arc::clone(&self.hub);
             let mut rng = SplitMix::new(self.rng.below(u64::MAX));
             let head_start = RESPONDER_HEAD_START * (earlier_dials % 2);
@@ -185,6 +187,7 @@ impl Task {
                 } else {
                     options
                 };
+
                 self.hole_punches.dialled(&peer);
                 self.count().hole_punches.one();
                 self.dial(

@@ -92,6 +92,7 @@ impl Task {
         let now = clock::now();
         let plan = self.plan_updates.borrow_and_update().clone();
         let before = std::mem::replace(&mut self.planned.plan, plan.clone());
+
         for peer in before.kept.difference(&plan.kept) {
             self.unreserve(*peer);
         }
@@ -104,11 +105,13 @@ impl Task {
             }
             self.reserve(*peer, Vec::new());
         }
+
         if plan.leaves_bootstrap {
             self.redial.remove_unreserved();
         } else {
             self.add_bootstrap(now);
         }
+
         self.relays.follow(&plan);
         for peer in &plan.relays {
             if let Some(address) = self.table.direct_address(peer)
@@ -117,6 +120,7 @@ impl Task {
                 self.relays.identified(now, *peer, address.clone(), false);
             }
         }
+
         let is_relay = plan.is_relay || self.planned.is_always_relay;
         self.hub.streams.bulk.relay.set_enabled(is_relay);
         self.services().relay.set_status(Some(if is_relay {
@@ -124,9 +128,11 @@ impl Task {
         } else {
             relay::Status::Disable
         }));
+
         if before.is_ordinary != plan.is_ordinary {
             self.set_discovery_mode();
         }
+
         for peer in self.table.peers() {
             self.classify_link(peer);
         }
@@ -201,6 +207,7 @@ impl Task {
         if !is_connected {
             self.planned.backbone_topics.remove(&peer);
         }
+
         let wants_more = self
             .planned
             .backbone_topics
@@ -208,6 +215,7 @@ impl Task {
             .is_some_and(|topics| !topics.is_empty());
         let is_edge =
             is_connected && self.is_edge(&peer) && (self.planned.plan.is_ordinary || !wants_more);
+
         let gossip = &mut self.swarm.behaviour_mut().services.inner.gossip;
         if is_edge && !self.planned.edges.contains_key(&peer) {
             gossip.add_explicit_peer(&peer);
@@ -229,6 +237,7 @@ impl Task {
         self.planned.next_sweep = now + self.timing.idle_edge;
         let mut needed = self.hub.activity.take();
         needed.extend(self.planned.circuits.values().copied());
+
         for peer in self
             .planned
             .edges
@@ -265,6 +274,7 @@ impl Task {
         let (relayed, mut addresses): (Vec<_>, Vec<_>) =
             self.addresses_of(&peer).into_iter().partition(is_relayed);
         let mut options = DialOpts::peer_id(peer).condition(PeerCondition::NotDialing);
+
         // A node that cannot be dialled connects to its hubs and to the backbone itself, so they
         // need no relay for it.
         let dials_this_node = self.redial.is_reserved(&peer) || self.topology.is_served(&peer);
@@ -277,6 +287,7 @@ impl Task {
             }
             addresses.extend(self.circuits_to(&peer));
         }
+
         // The limit on pending dials is checked during the call, so the exemption can end right
         // after it.
         let is_exempt = !self.redial.is_reserved(&peer) && self.topology.is_assigned(&peer);
@@ -301,6 +312,7 @@ impl Task {
         let mut theirs = self.topology.relays_of(peer);
         theirs.retain(|relay| relay != self.swarm.local_peer_id());
         theirs.sort_by_key(|relay| !self.table.is_connected(relay));
+
         let through = |relay: PeerId| {
             let published = || {
                 self.addresses_of(&relay)

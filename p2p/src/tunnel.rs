@@ -87,6 +87,7 @@ impl Control {
         if !self.0.hub.directory.is_up(&peer) {
             return Err(RequestError::Unreachable { peer });
         }
+
         let streams = &self.0.hub.streams;
         let mut stream = streams
             .open_lane(peer, lane)
@@ -98,6 +99,7 @@ impl Control {
                 },
                 _ => RequestError::Lost,
             })?;
+
         let version = read_announcement(&mut stream)
             .await
             .ok_or(RequestError::Lost)?;

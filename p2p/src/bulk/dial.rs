@@ -172,6 +172,7 @@ impl Bulk {
     pub(super) fn serve_signals(self: &Arc<Self>) -> Result<(), AlreadyRegistered> {
         let mut dials = self.signals.clone().accept(Signal::Dial.protocol())?;
         let mut punches = self.signals.clone().accept(Signal::Punch.protocol())?;
+
         let bulk = Arc::clone(self);
         let serve = async move {
             loop {
@@ -186,6 +187,7 @@ impl Bulk {
                 }
             }
         };
+
         self.sockets
             .spawner
             .spawn("bulk-accept", TaskKind::Vital, serve);

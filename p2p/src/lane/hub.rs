@@ -203,6 +203,7 @@ impl Hub {
         if self.directory.is_closed() {
             return Err(Refused::Closed);
         }
+
         let key = (peer, lane.name(), lane.traffic);
         if workers.get(&key).is_none_or(QueueSender::is_closed) {
             if workers.len() >= MAX_WORKERS {
@@ -216,6 +217,7 @@ impl Hub {
             self.spawner
                 .spawn("lane-out", TaskKind::Stream, worker.run().instrument(span));
         }
+
         let Some(sender) = workers.get(&key) else {
             return Err(Refused::Closed);
         };
@@ -258,6 +260,7 @@ impl Hub {
             // counted only once.
             Violation::Truncated | Violation::Stalled => {}
         }
+
         // If the queue is full, drop the report. The swarm task already has enough reports to act
         // on.
         let _ = self.reports.try_send(Report { peer, violation });

@@ -100,6 +100,7 @@ impl Inbound {
             Ok(message) => return Some(message),
             Err(cause) => cause,
         };
+
         let Source {
             hub,
             lane,
@@ -108,6 +109,7 @@ impl Inbound {
         } = &*self.source;
         peer_span(&self.peer)
             .in_scope(|| tracing::debug!(%lane, ?cause, "cannot decode a message"));
+
         let response = match (
             cause,
             hub.rate_limits
@@ -125,6 +127,7 @@ impl Inbound {
                 Response::Refused("the request is malformed".to_owned())
             }
         };
+
         if let Some(mut reply) = self.reply.take() {
             reply.answer(response);
         }
@@ -187,6 +190,7 @@ impl Reply {
             counters,
             progress,
         } = &*self.source;
+
         let max = lane.max_body_bytes();
         let response = if body.len() > max {
             Response::Refused(format!(
@@ -316,6 +320,7 @@ pub(crate) async fn acceptor(
 ) {
     let open = Open::default();
     let counters = hub.counters.lane(lane.name());
+
     loop {
         let (peer, stream) = tokio::select! {
             biased;
@@ -332,6 +337,7 @@ pub(crate) async fn acceptor(
             counters.streams_refused.one();
             continue;
         };
+
         let source = Source {
             hub: Arc::clone(&hub),
             lane,
@@ -387,6 +393,8 @@ impl Server {
             counters,
             progress,
         } = &*self.source;
+
+        // Serve only a peer that has identified itself.
         let mut reach = hub.directory.watch(self.peer);
         let up = |reach: &Reach| matches!(reach, Reach::Up | Reach::Closed);
         let verified = matches!(timeout(VERIFY_TIMEOUT, reach.wait_for(up)).await, Ok(Ok(seen)) if *seen == Reach::Up);
@@ -396,10 +404,12 @@ impl Server {
             counters.streams_refused.one();
             return;
         }
+
         if lane.is_open_to_guests() {
             // This fails only during shutdown.
             let _ = hub.commands.send(Command::Applied(self.peer)).await;
         }
+
         let prefix = hub.directory.prefix(&self.peer);
         let link = Link::new(stream, lane.max_request_bytes(), hub.stall_timeout);
         let link = link.with_budget(
@@ -412,6 +422,7 @@ impl Server {
             () = progress.closed.cancelled() => Some(LinkError::Preempted),
             error = self.serve(link, prefix) => error,
         };
+
         let shown = error.as_ref().map(tracing::field::display);
         tracing::debug!(%lane, error = shown, "inbound stream ended");
         match error {
@@ -448,12 +459,14 @@ impl Server {
         };
         // This is dropped before `answers` and `link`, so their reservations count as unfinished.
         let _closing = self.source.progress.closed.clone().drop_guard();
+
         let mut steps = 0_u32;
         link.push(
             Kind::Ready,
             0,
             self.source.hub.version.announcement().into(),
         );
+
         loop {
             match self.step(&mut link, &mut answers).await {
                 Step::Closed => return None,
@@ -479,6 +492,7 @@ impl Server {
                     }
                 }
             }
+
             steps = steps.wrapping_add(1);
             if steps.is_multiple_of(BUDGET_STEPS) {
                 tokio::task::yield_now().await;
@@ -498,6 +512,7 @@ impl Server {
             if !link.has_capacity() {
                 return Poll::Pending;
             }
+
             if !answers.waiting.is_empty() {
                 return Poll::Ready(Step::Responses);
             }
@@ -512,6 +527,7 @@ impl Server {
             if self.source.lane.is_bulk() && answers.in_flight >= BULK_IN_FLIGHT_MAX {
                 return Poll::Pending;
             }
+
             match link.poll_frame(cx) {
                 Poll::Ready(Ok(_)) if self.feeder.is_closed() => Poll::Ready(Step::Closed),
                 Poll::Ready(Ok(frame)) => Poll::Ready(Step::Frame(frame)),
@@ -538,6 +554,7 @@ impl Server {
             Response::Busy => (Kind::Busy, Bytes::new(), None),
             Response::Unsupported => (Kind::Unsupported, Bytes::new(), None),
         };
+
         self.source.counters.frames_out.one();
         self.source.counters.bytes_out.add(body.len());
         link.push(kind, id, body);
@@ -561,6 +578,7 @@ impl Server {
         } = &*self.source;
         counters.frames_in.one();
         counters.bytes_in.add(frame.body.len());
+
         let is_request = match frame.kind {
             Kind::Notice => false,
             Kind::Request => true,
@@ -570,6 +588,7 @@ impl Server {
             }
             Kind::Response | Kind::Busy | Kind::Refused | Kind::Unsupported => return false,
         };
+
         let is_guest = hub.is_membership_closed && remote.class == PeerClass::Unregistered;
         if remote.class < lane.from() || (is_guest && !lane.is_open_to_guests()) {
             // This is not a violation: the peer may have just registered, and this node may not
@@ -585,6 +604,7 @@ impl Server {
                     "refused message: the peer may not use this lane"
                 );
             }
+
             if is_request {
                 let reason = if is_guest {
                     NOT_A_MEMBER.to_owned()
@@ -595,6 +615,7 @@ impl Server {
             }
             return true;
         }
+
         let source = Arc::clone(&self.source);
         hub.activity.touch(self.peer);
         let reply = if is_request {
@@ -615,6 +636,8 @@ impl Server {
             remote,
             source,
         };
+
+        // If there is no room, a request is answered with `Busy` and a notice is dropped.
         let refused = if is_request && *in_flight >= MAX_IN_FLIGHT {
             Some(inbound)
         } else {

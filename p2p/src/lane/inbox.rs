@@ -97,6 +97,7 @@ impl InboxSlot {
         if of_peer.load(Ordering::Acquire) >= frames_max {
             return None;
         }
+
         let taken = match class {
             PeerClass::Validator => (feeder.validators.take(bytes)?, None),
             PeerClass::Member => (feeder.others.take(bytes)?, None),

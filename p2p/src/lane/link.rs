@@ -149,6 +149,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Link<S> {
             }
             self.encoder.advance(written);
             self.record_progress(written);
+
             self.progress_bytes = self.progress_bytes.saturating_add(written);
             if self.progress_bytes >= PROGRESS_BYTES {
                 self.until_written.renew();
@@ -156,6 +157,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Link<S> {
             }
             self.unflushed = true;
         }
+
         if self.unflushed {
             ready!(Pin::new(&mut self.stream).poll_flush(cx))?;
             self.unflushed = false;
@@ -175,11 +177,13 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Link<S> {
                 Ok(None) => {}
                 Err(error) => return Poll::Ready(Err(LinkError::Garbage(error))),
             }
+
             if !self.reserve_for_frame() {
                 return Poll::Ready(Err(LinkError::OverBudget {
                     bytes: self.decoder.frame_bytes(),
                 }));
             }
+
             let want = self.decoder.missing().clamp(READ_BYTES_MIN, READ_BYTES_MAX);
             let buffer = self.decoder.buffer_mut();
             let start = buffer.len();
@@ -191,6 +195,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Link<S> {
                 _ => 0,
             };
             buffer.truncate(start.saturating_add(got));
+
             // A response holds no budget, and may share a slow link with others, so it only has to
             // make progress.
             if self.room.is_none() && buffer.len() / PROGRESS_BYTES > start / PROGRESS_BYTES {
@@ -202,6 +207,8 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Link<S> {
             {
                 requests.lock().on_received(clock::now(), got);
             }
+
+            // An unfinished frame must arrive within a timeout that grows with its size.
             if read.is_pending() && !self.decoder.is_empty() {
                 let more_s = self.decoder.frame_bytes() / SLOWEST_BYTES_PER_S;
                 let span = self.stall_timeout.saturating_add(Duration::from_secs(
@@ -211,6 +218,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Link<S> {
                     return Poll::Ready(Err(LinkError::Stalled));
                 }
             }
+
             match ready!(read) {
                 Ok(0) if self.decoder.is_empty() => return Poll::Ready(Err(LinkError::Ended)),
                 Ok(0) => return Poll::Ready(Err(LinkError::Truncated)),

@@ -155,6 +155,7 @@ impl Worker {
                         End::Moved => continue,
                         End::Broken => {}
                     }
+
                     self.counters.streams_lost.one();
                     if clock::now().saturating_duration_since(opened) < SHORT_LIFE {
                         tokio::time::sleep(self.backoff.next_delay()).await;
@@ -170,6 +171,7 @@ impl Worker {
                 }
             }
         }
+
         self.hub.directory.release(self.peer, self.reach);
     }
 
@@ -233,6 +235,7 @@ impl Worker {
             }
             Err(_) => return Ok(None),
         };
+
         let mut link = Link::new(stream, self.lane.max_body_bytes(), self.hub.stall_timeout);
         match poll_fn(|cx| link.poll_frame(cx)).await {
             Ok(Frame {
@@ -266,6 +269,7 @@ impl Worker {
             // bounds the wait.
             let _ = self.hub.commands.send(Command::Connect(self.peer)).await;
         }
+
         loop {
             match (seen, *reach.borrow_and_update()) {
                 (_, Reach::Up) => return Ok(()),
@@ -289,6 +293,7 @@ impl Worker {
         if matches!(error, RequestError::Closed) {
             return false;
         }
+
         let pause = tokio::time::sleep(self.backoff.next_delay());
         tokio::pin!(pause);
         let was_up = *self.reach.borrow_and_update() == Reach::Up;
@@ -336,10 +341,12 @@ impl Worker {
             .route_outdated(self.peer, self.lane, link.stream().route);
         let idle_bulk = hub.streams.bulk.timing.idle_bulk;
         tokio::pin!(moved);
+
         let end = loop {
             for work in batch.drain(..) {
                 self.write(&mut link, &mut pending, work);
             }
+
             let step = tokio::select! {
                 biased;
                 () = &mut moved => return self.hand_over(link, pending).await,
@@ -360,11 +367,13 @@ impl Worker {
                     break End::Broken;
                 }
             }
+
             steps = steps.wrapping_add(1);
             if steps.is_multiple_of(BUDGET_STEPS) {
                 tokio::task::yield_now().await;
             }
         };
+
         pending.lose();
         end
     }
@@ -400,6 +409,7 @@ impl Worker {
                 _ if is_read.is_none() && pending.poll_settled(cx).is_ready() => Poll::Ready(None),
                 _ => link.poll_frame(cx).map(Some),
             });
+
             match next.await {
                 None => break,
                 Some(Ok(Frame {
@@ -420,6 +430,7 @@ impl Worker {
             }
             tokio::task::coop::consume_budget().await;
         }
+
         pending.lose();
         self.hub.directory.release(self.peer, self.reach);
     }
@@ -444,6 +455,7 @@ impl Worker {
             }
             Some(answer) => (Kind::Request, pending.add(answer)),
         };
+
         self.counters.frames_out.one();
         self.counters.bytes_out.add(work.body.len());
         link.push(kind, id, work.body);
@@ -453,6 +465,7 @@ impl Worker {
     fn answered(&self, pending: &mut Pending, frame: Frame) -> bool {
         self.counters.frames_in.one();
         self.counters.bytes_in.add(frame.body.len());
+
         let result = match frame.kind {
             Kind::Response => Ok(frame.body),
             Kind::Busy => Err(RequestError::Busy),
@@ -468,6 +481,7 @@ impl Worker {
             }
             Kind::Notice | Kind::Request | Kind::Ready => return false,
         };
+
         match pending.answers.remove(&frame.id) {
             Some(answer) => {
                 let _ = answer.send(result);

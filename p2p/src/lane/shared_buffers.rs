@@ -108,12 +108,14 @@ impl SharedBuffers {
         if stream.closed.is_cancelled() {
             return false;
         }
+
         let has_room = if self.is_membership_closed {
             self.pool.take(remote, bytes)
         } else {
             self.pool.take_sparingly(remote, bytes)
                 || (self.preempt(now, remote, bytes) && self.pool.take(remote, bytes))
         };
+
         if has_room {
             let holder = self
                 .holders
@@ -151,6 +153,7 @@ impl SharedBuffers {
         if self.is_membership_closed || holds_some || self.is_penalised(now, remote) {
             return false;
         }
+
         let highest_class = self.highest_rival_class(remote, bytes);
         let rivals = self
             .holders
@@ -162,11 +165,13 @@ impl SharedBuffers {
             .map(|(key, holder)| (holder.earned(), *key, holder.bytes))
             .collect();
         let slow_bytes: usize = slow.iter().map(|(_, _, held_bytes)| held_bytes).sum();
+
         // If this node's own link is the bottleneck, all streams are slow. The more advanced half
         // must still finish.
         if slow_bytes < bytes || slow_bytes <= rival_bytes / 2 {
             return false;
         }
+
         slow.sort_unstable();
         let mut missing_bytes = bytes;
         for (_, key, held_bytes) in slow {
@@ -221,6 +226,7 @@ impl SharedBuffers {
         if holder.bytes > 0 {
             return;
         }
+
         if holder.stream.closed.is_cancelled() {
             self.penalised_until.retain(|_, until| now < *until);
             // The penalty itself gets streams preempted, so extending it could make it permanent.
