@@ -135,6 +135,7 @@ async fn handle_gossip(
         } else {
             ValidationResult::Ignore
         };
+
         // An error means that validation took too long, and gossip has dropped the message.
         let _ = control.validate(token, verdict);
     }

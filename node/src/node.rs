@@ -178,6 +178,7 @@ impl Node {
         let contacts = set_aside_abandoned_ledger(&data)?;
         let identity = load_identity(config, &data)?;
         let metrics = Metrics::new()?;
+
         // Bind before joining, so that a port conflict does not waste a registration.
         let (listener, starting, hosts) = open_api(config)?;
         let disk = open_disk(&data, &config.node)?;
@@ -186,6 +187,8 @@ impl Node {
         // The ledger's database comes first, because it starts RocksDB's threads at a low priority.
         let store = tokio::task::block_in_place(|| Store::open(data.path()))?;
         let access = api_access(config, &listener, hosts, &data, &store, &genesis, &identity)?;
+
+        // Start the network and the ledger, and the services that need no registration.
         starting.step("reading the ledger and its log");
         let mut base = BaseServices::start(BaseServicesParts {
             network: network_config(
@@ -208,6 +211,7 @@ impl Node {
         })
         .await?;
         progress(&format!("identity {}", base.control.local_peer_id()));
+
         let stop = CancellationToken::new();
         let mesh = Arc::default();
         let member = Arc::new(OnceLock::new());
@@ -224,6 +228,7 @@ impl Node {
         let removal = private::start(&base.ledger, &base.control, &stop)?;
         let removed = removal.removed.clone();
         exit_if_abandoned(base.ledger.clone(), removed.clone(), &stop);
+
         let state = ApiState::new(ApiParts {
             removal,
             findings: findings.clone(),
@@ -248,6 +253,8 @@ impl Node {
         starting.is_over();
         start_api(listener, state.clone(), &stop);
         progress(&format!("API and dashboard at http://{}", access.address));
+
+        // The remaining services need this node's id, so they start after the registration.
         let agents = hosted_agents(config, &emulation);
         let announced = config.p2p.announce.clone();
         let profile = HostProfile {
@@ -263,6 +270,7 @@ impl Node {
             .run_until_cancelled(registration)
             .await
             .ok_or_else(|| exclusion(&base.ledger))?;
+
         let groups = base.groups(me)?;
         let parts = MemberParts {
             config,
@@ -277,6 +285,7 @@ impl Node {
             stop: &stop,
         };
         let (service, started) = start_member(&base, &groups, &data, profile, parts).await?;
+
         // This is the only place that sets either cell.
         let _ = mesh.set(service);
         let _ = member.set(started.clone());
@@ -320,6 +329,7 @@ impl Node {
         }
         self.member.arrival.stop();
         self.stop.cancel();
+
         if !self.removed.is_cancelled()
             && let Err(error) =
                 private::leave_if_temporary(&self.base.ledger, &self.base.control).await
@@ -327,8 +337,10 @@ impl Node {
             tracing::error!(%error, "cannot leave the mesh; it will remove this temporary member \
                 for its absence");
         }
+
         self.groups.stop_all().await;
         self.base.control.shutdown().await;
+
         if let Err(error) = tokio::task::block_in_place(|| {
             database::flush_copy(&self.base.ledger, self.data.path())
         }) {
@@ -448,6 +460,7 @@ fn open_disk(data: &DataDir, settings: &NodeSettings) -> Result<DiskHandle, Node
         path: path.clone(),
         source,
     })?;
+
     if reading.total_bytes < limits.resume_bytes {
         let resume_mib = settings.disk_resume_mib;
         let total_mib = reading.total_bytes >> 20;
@@ -457,6 +470,7 @@ fn open_disk(data: &DataDir, settings: &NodeSettings) -> Result<DiskHandle, Node
             total_mib,
         });
     }
+
     let mut watch = DiskWatch::new(limits, DiskState::Writable);
     watch.observe(TimeMs(clock::wall_ms()), reading);
     let handle = DiskHandle::new(path, limits);
@@ -487,6 +501,7 @@ fn network_config(
     network
         .bootstrap
         .extend(addresses("branch.json", contacts)?);
+
     network.link_delays = config.harness.link_delays.parse()?;
     network.is_relay = config.p2p.relay;
     if genesis.kind().is_membership_closed() {
@@ -494,6 +509,7 @@ fn network_config(
         network.discovers_lan = config.p2p.lan_discovery;
         network.timing = mesh30k_p2p::Timing::private();
     }
+
     network.limits.connections_max = config.p2p.max_peers;
     network.limits.inbound_max = config
         .p2p
@@ -540,6 +556,7 @@ async fn register(
         .await;
     private::catch_up(&base.ledger, &base.control).await;
     progress(&format!("registered as node {node} with {agents} agents"));
+
     if agents < wanted {
         progress(&format!(
             "the other {} agents will be registered automatically once this node has served for \
@@ -547,6 +564,7 @@ async fn register(
             wanted - agents
         ));
     }
+
     spawn_restarted(
         "registration",
         (registrar, stop.clone()),

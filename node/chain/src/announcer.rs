@@ -56,6 +56,7 @@ impl Announcer {
                 return gossip_verdict(&error);
             }
         };
+
         let certificate = &announcement.certificate;
         let _block = debug_span!("block", height = certificate.height.0).entered();
         if !is_whole(&announcement) {
@@ -65,6 +66,7 @@ impl Announcer {
         if self.sink.knows(certificate) {
             return ValidationResult::Ignore;
         }
+
         let known = self.reader.read(|state| {
             Ok::<_, StateError>((
                 query::validator_set(state)?,
@@ -76,6 +78,7 @@ impl Announcer {
             return ValidationResult::Ignore;
         };
         let subject = (certificate.block, certificate.commitment);
+
         // A certificate from another epoch or round cannot be checked here, but the relaying peer
         // is not at fault.
         if (certificate.round, certificate.epoch) != (tip.round, epoch) {
@@ -88,6 +91,7 @@ impl Announcer {
             );
             return ValidationResult::Ignore;
         }
+
         if !self.relayed(|relayed| relayed.should_relay(tip.height, certificate.height, subject)) {
             return ValidationResult::Ignore;
         }
@@ -108,6 +112,7 @@ impl Announcer {
                 ValidationResult::Reject
             };
         }
+
         self.relayed(|relayed| relayed.note(certificate.height, subject));
         self.sink.take(from, announcement);
         ValidationResult::Accept

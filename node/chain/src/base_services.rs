@@ -111,6 +111,7 @@ impl BaseServices {
             });
         }
         let (control, events) = mesh30k_p2p::spawn(network)?;
+
         let kv = Arc::clone(&parts.kv);
         // Opening the ledger does a lot of disk I/O, so it runs in `block_in_place` to keep other
         // tasks responsive.
@@ -129,10 +130,12 @@ impl BaseServices {
             disk: parts.disk,
         };
         let service = tokio::task::block_in_place(|| crate::start(ledger))?;
+
         // The network handles no command until it has the first plan.
         if !control.is_membership_closed() {
             HubService::start(roster.clone(), control.clone(), service.handle.clone());
         }
+
         // Subscribing before any peer is connected is safe: gossipsub announces subscriptions to
         // peers that connect later.
         if let Err(error) = control.subscribe(lanes::TOPIC_BLOCK).await {
@@ -150,6 +153,7 @@ impl BaseServices {
             tracing::warn!(%error, "cannot subscribe to evidence gossip; evidence from other nodes \
                 will not arrive");
         }
+
         let validator = service.validator;
         let ledger = service.handle.clone();
         let store_id = StoreId::from(parts.store_id.0);

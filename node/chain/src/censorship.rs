@@ -20,6 +20,7 @@ impl ValidatorDriver {
         let Some(check) = check.unwrap_or_else(|error| super::stop_process(&error)) else {
             return;
         };
+
         if check.steps_down {
             let group = self.group.clone();
             supervise::spawn(
@@ -27,6 +28,8 @@ impl ValidatorDriver {
                 async move { group.step_down(STEP_DOWN_MAX).await },
             );
         }
+
+        // Resend the overdue transactions, in case the leader has never received them.
         if let Some(peer) = self
             .group
             .leader()
@@ -39,6 +42,7 @@ impl ValidatorDriver {
                 check.left_out.into(),
             );
         }
+
         let metrics = &self.ledger.metrics().conduct;
         for signed in check.complaints {
             metrics.complaints.inc();
@@ -48,6 +52,7 @@ impl ValidatorDriver {
             metrics.recalls.inc();
             tokio::task::block_in_place(|| self.ledger.evidence().keep(evidence));
         }
+
         self.ledger.replication().resume_suspensions();
         self.send_disputed(check.disputed);
     }

@@ -33,6 +33,7 @@ pub(crate) async fn wait(ledger: &LedgerHandle, peers: &Peers, feeder: &mpsc::Se
     if ledger.reader().is_archive() && ledger.role().validator().is_some() {
         return std::future::pending().await;
     }
+
     let mut attempt = 0_usize;
     let mut sources_asked = 0_usize;
     let mut behind_at = None;
@@ -46,6 +47,7 @@ pub(crate) async fn wait(ledger: &LedgerHandle, peers: &Peers, feeder: &mpsc::Se
         if behind_at == Some(height) {
             return;
         }
+
         attempt = attempt.wrapping_add(1);
         let Some((_, peer)) = peers.to_ask(attempt) else {
             continue;
@@ -85,6 +87,7 @@ async fn fetch_history(
     else {
         return;
     };
+
     let mut finals = ledger.reader().finals();
     loop {
         let own = finals.borrow().height;
@@ -98,6 +101,7 @@ async fn fetch_history(
             );
             return;
         };
+
         let last = Height(own.0.saturating_add(blocks.len() as u64));
         if blocks.is_empty()
             || feeder
@@ -128,12 +132,14 @@ async fn is_ahead(ledger: &LedgerHandle, peer: PeerId, own: Height) -> bool {
     if ledger.role().validator().is_none() {
         return credible_tip(ledger, peer).await > Some(own);
     }
+
     let place = ledger
         .reader()
         .read(|state| Ok::<_, StateError>((query::epoch(state)?, query::tip(state)?.round)));
     let Ok(known) = place.and_then(|place| ledger.reader().authority(place)) else {
         return false;
     };
+
     let place = known.place();
     let shown = validator_set_proof::ask(ledger.control(), peer, place).await;
     // Otherwise any member could interrupt a validator with a recovery of its own.
@@ -147,6 +153,7 @@ async fn is_ahead(ledger: &LedgerHandle, peer: PeerId, own: Height) -> bool {
     let Ok(later) = shown.verify(known) else {
         return false;
     };
+
     if later.place() > place {
         return true;
     }

@@ -89,6 +89,7 @@ impl DiskTask {
                 tracing::warn!(%error, path = %self.disk.path().display(), "cannot read free disk space")
             }
         }
+
         let is_read_only = watch.state() == DiskState::ReadOnly;
         self.metrics.disk_read_only.set(i64::from(is_read_only));
         if is_read_only || was_read_only {

@@ -81,13 +81,16 @@ impl ValidatorDriver {
             clock::monotonic,
         );
         supervise::spawn_critical("watchdog", watch);
+
         loop {
-            // Notices queue up while a vote is written to disk.
+            // Take in the peers' votes and stances, and act on them. Notices queue up while a vote is
+            // written to disk.
             for inbound in std::iter::from_fn(|| votes.try_recv()).take(NOTICES_PER_TURN_MAX) {
                 self.on_notice(inbound);
             }
             self.agree();
             self.drain_actions(&watchdog);
+
             if self.shared.core().has_ended() {
                 return Ended::EpochOver;
             }
@@ -98,8 +101,12 @@ impl ValidatorDriver {
                 super::stop_process(&error);
             }
             watchdog.mark(clock::monotonic());
+
+            // A leader proposes the next block, and a follower checks that its leader does.
             let propose_at = self.propose();
             self.check_leader();
+
+            // Fetch the certified blocks that Raft may no longer deliver.
             let tip = self.shared.core().tracker.executed_tip().0;
             let wanted = catch_up.due(now(), tip);
             if let Some(wanted) = wanted
@@ -108,6 +115,8 @@ impl ValidatorDriver {
             {
                 self.ask_for_blocks(wanted);
             }
+
+            // Sleep until there is input or a deadline.
             let pause = self.pause(propose_at);
             tokio::select! {
                 () = self.woken.notified() => {}
@@ -211,6 +220,7 @@ impl ValidatorDriver {
                     done.stored.certificate.block,
                 )
                 .entered();
+
                 self.track_votes(&done.stored.certificate);
                 if self.is_too_late(done.stored.certificate.height) {
                     self.broadcast(&ValidatorNotice::TooLate);
@@ -292,6 +302,7 @@ impl ValidatorDriver {
         let Some((from, peer)) = self.peers.to_ask(attempt as usize) else {
             return;
         };
+
         let control = self.control.clone();
         let shared = Arc::clone(&self.shared);
         supervise::spawn("votes", async move {
@@ -320,6 +331,7 @@ impl ValidatorDriver {
         let Some((from, peer)) = self.peers.to_ask(wanted.attempt as usize) else {
             return;
         };
+
         let control = self.control.clone();
         let shared = Arc::clone(&self.shared);
         supervise::spawn("blocks", async move {
@@ -337,6 +349,7 @@ impl ValidatorDriver {
                     return;
                 }
                 tokio::task::block_in_place(|| shared.adopt(from, blocks));
+
                 // Keep fetching from this peer while its blocks advance the local chain.
                 let next = shared.core().tracker.executed_tip().0.next();
                 if next <= first {
@@ -365,11 +378,13 @@ impl ValidatorDriver {
         if !self.group.is_leader() {
             return None;
         }
+
         let term = self.group.term();
         if self.validator.is_new_leader(term) {
             // Blocks on disk I/O once per term.
             tokio::task::block_in_place(|| self.validator.record_leadership(term));
         }
+
         match self.validator.propose(
             term,
             self.ledger.transactions().shared_pool(),

@@ -120,6 +120,7 @@ impl Epochs {
         groups: Arc<ProcessGroups>,
     ) -> Result<(), LedgerStartError> {
         let first = self.begin(&groups).await?;
+
         let (orders, ordered) = mpsc::channel(1);
         let ledger = self.ledger.clone();
         let serve = member_recovery::serve(
@@ -141,6 +142,7 @@ impl Epochs {
                 self.ledger.transactions().clone().watch_state_size(),
             );
         }
+
         supervise::spawn_critical("ledger", self.run(first, groups, ordered));
         Ok(())
     }
@@ -167,6 +169,8 @@ impl Epochs {
                 };
             }
         }
+
+        // Run the current role until it ends, and then choose the next.
         loop {
             let branch = self.ledger.trust().branch();
             let outcome = match role {
@@ -226,6 +230,7 @@ impl Epochs {
                     return upgrade::run_outdated(self.ledger, outdated).await;
                 }
             };
+
             role = match outcome {
                 Outcome::Ended(Ended::Closed) => return,
                 Outcome::Ended(Ended::EpochOver | Ended::SignLogFailed)
@@ -264,6 +269,7 @@ impl Epochs {
             self.ledger.role().set_validator(None);
             return Ok(EpochRole::Outdated(outdated));
         }
+
         let current = GroupId::global(epochal.epoch.0, epochal.round.0);
         supervise::spawn("old-epoch", delete_old_groups(Arc::clone(groups), current));
         let seat = epochal
@@ -275,6 +281,7 @@ impl Epochs {
         let epoch = epochal.epoch;
         let round = epochal.round;
         let validators = epochal.validators.len();
+
         let is_fenced = self.ledger.reader().store().fence()?.is_some();
         if self.was_fenced && !is_fenced {
             // A fence ends with a new key or a new round, and the old votes bind neither.
@@ -294,6 +301,7 @@ impl Epochs {
             // same unusable sign-log.
             self.ledger.health().set_silent(None);
         }
+
         match seat {
             // Only an observer can apply a recovery.
             Some(_) if !self.ledger.trust().branch().may_vote(round) => {
@@ -323,6 +331,7 @@ impl Epochs {
                 query::tip(state)?,
             ))
         })?;
+
         let genesis = FinalTip {
             height: here.height,
             block: here.block,
@@ -330,6 +339,7 @@ impl Epochs {
             time: here.time,
         };
         let tip = store.final_tip()?.unwrap_or(genesis);
+
         let path = self.ledger.halt_state().path();
         let halted = halt::read(&path).map_err(|source| LedgerStartError::File { path, source })?;
         if let Some(report) = &halted {
@@ -364,6 +374,7 @@ impl Epochs {
         let validator_count = validators.len();
         let keys = validators.0.iter().map(|seat| (seat.node.0, seat.key));
         let electorate = Electorate::fixed(context, self.key.clone(), keys);
+
         let mut tracker = ChainTracker::new(
             TrackerConfig {
                 context,
@@ -374,6 +385,8 @@ impl Epochs {
             },
             tip,
         );
+
+        // Without a usable sign-log, the validator follows the chain but does not vote.
         let log = open_sign_log(&self.sign_log, &store, me, &self.key, &tip)?;
         if log.is_err() {
             tracker.stop_voting();
@@ -387,6 +400,7 @@ impl Epochs {
         if let Some(report) = halted {
             tracker.resume_halt(report);
         }
+
         let proposer = Proposer::new(TimeMs(clock::wall_ms()));
         let mut core = Core::new(
             tracker,
@@ -399,6 +413,7 @@ impl Epochs {
             shared_in_process(core.supporting(self.ledger.reader().supported_version()));
         let validator =
             Validator::new(me, self.key.clone(), context, Arc::clone(&shared), log.ok());
+
         let votes = match self.votes.take() {
             Some(votes) => votes,
             None => self.control.accept(lanes::VOTE)?,
@@ -410,6 +425,7 @@ impl Epochs {
         let group = groups
             .start(groups.preset(id), electorate, Box::new(app))
             .await?;
+
         self.ledger.evidence().set_turn(me, validator_count);
         let side = ValidatorSide {
             shared: Arc::clone(&shared),
@@ -419,12 +435,14 @@ impl Epochs {
         self.ledger.role().set_validator(Some(side));
         self.ledger.health().set_silent(silent.as_deref());
         self.ledger.replication().resume_suspensions();
+
         let initializer = group.clone();
         supervise::spawn_critical("validators", async move {
             if let Err(error) = initializer.initialize(&members).await {
                 tracing::warn!(%error, "cannot initialise the validators' Raft group");
             }
         });
+
         let ledger = self.ledger.clone();
         let peers = self.peers.clone();
         let control = self.control.clone();
@@ -460,6 +478,7 @@ impl Epochs {
         } = epochal;
         self.ledger.role().set_validator(None);
         self.ledger.metrics().conduct.missed.set(0);
+
         let own = self
             .ledger
             .reader()
@@ -468,6 +487,7 @@ impl Epochs {
         if let Some(report) = halted {
             observer.resume_halt(report);
         }
+
         Ok(ObserverDriver {
             observer,
             follower: RecoveryFollower::default(),

@@ -62,6 +62,7 @@ pub fn import(config: &Config, file: impl BufRead) -> Result<Height, LedgerFileE
             .replace_state(&stopped.genesis.initial_changes()?, None)
             .map_err(ExportError::from)?;
     }
+
     let tip = store.import_state(&stopped.genesis, ExportLines(file))?;
     stopped.sync().map_err(ExportError::from)?;
     Ok(tip.height)
@@ -82,6 +83,7 @@ impl<R: BufRead> Iterator for ExportLines<R> {
             Ok(_) => {}
             Err(error) => return Some(Err(error)),
         }
+
         let refused =
             |reason: String| Some(Err(io::Error::new(io::ErrorKind::InvalidData, reason)));
         if line.pop_if(|last| *last == b'\n').is_none() {

@@ -72,12 +72,14 @@ pub(crate) async fn wait(
     let Some(fence) = fence else {
         return std::future::pending().await;
     };
+
     let mut watch = FenceWatch::new(fence, ledger.reader().genesis().kind(), clock::monotonic());
     loop {
         let tips = ask_tips(ledger, peers).await;
         fetch_from_highest(ledger, peers, &tips, feeder).await;
         // A node that keeps up fetches the reported blocks in this time.
         shared_tick::sleep(POLL_INTERVAL).await;
+
         let step = |state: &dyn StateRead| -> Result<Option<FenceExit>, StateError> {
             let (surveyed, absent) = survey(ledger, state, tips)?;
             ledger
@@ -167,6 +169,7 @@ pub(crate) fn advice(
             )
         }));
     }
+
     if query::validator_set(state)?
         .0
         .iter()
@@ -174,6 +177,7 @@ pub(crate) fn advice(
     {
         return Ok(None);
     }
+
     let remedy = if !is_only_validator {
         "it gets a new validator key by itself, once it has caught up and the other validators \
          make blocks"
@@ -197,12 +201,14 @@ fn survey(
     let (listed, guests): (BTreeMap<_, _>, BTreeMap<_, _>) = tips
         .into_iter()
         .partition(|(peer, _)| roster.node_of(peer).is_some());
+
     let mut others = query::members(state)?;
     others.retain(|member| member.account != ledger.wallet().account() && !member.is_temporary);
     let awaits_owner = ledger
         .reader()
         .kept_members()
         .is_some_and(|kept| others.iter().any(|member| kept.awaits_decision_on(member)));
+
     let mut absent = Vec::new();
     for member in others {
         if !ledger.reader().refuses(&member)
@@ -213,12 +219,14 @@ fn survey(
             absent.push(member.name.to_string());
         }
     }
+
     // The volunteers of a public network are never all online, so one answer must do.
     let has_absent_member = if query::network_kind(state)?.is_membership_closed() {
         awaits_owner || !absent.is_empty()
     } else {
         listed.is_empty() && roster.nodes.len() > 1
     };
+
     let survey = FenceSurvey {
         height: query::tip(state)?.height,
         is_only_validator: only_seat(ledger, state)?.is_some(),

@@ -67,6 +67,7 @@ impl LedgerHandle {
             account_key,
             validator_key,
         } = inputs;
+
         let role = ConsensusRole::new(disk.clone());
         let halt_state = HaltState::new(dir);
         let transactions = Transactions::new(
@@ -108,6 +109,7 @@ impl LedgerHandle {
             control.clone(),
             metrics.clone(),
         );
+
         Self(Arc::new(Parts {
             reader,
             transactions,

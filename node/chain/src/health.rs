@@ -146,12 +146,14 @@ impl ChainHealth {
             has_advanced,
             has_one_validator,
         };
+
         let blocker = if still_ms > NO_PROGRESS_MS {
             self.blocker()
         } else {
             None
         };
         let complaint = progress.complaint(kind, blocker.as_ref())?;
+
         if is_waiting || matches!(self.0.reader.outdated(), Ok(Some(_))) {
             return None;
         }
@@ -162,6 +164,7 @@ impl ChainHealth {
         {
             return Some(reason);
         }
+
         let hubs = self.0.reader.shared_roster().hubs();
         if !hubs.is_ordinary() || still_ms <= NO_PROGRESS_MS {
             return Some(complaint);
@@ -185,10 +188,12 @@ impl ChainHealth {
         if self.0.reader.still_ms() <= NO_PROGRESS_MS {
             return None;
         }
+
         let current = self
             .0
             .reader
             .read(|state| Some((query::epoch(state).ok()?, query::tip(state).ok()?.round)))?;
+
         let entries = self.0.evidence.entries();
         let headers = entries.iter().filter_map(|(_, kept)| match &kept.evidence {
             Evidence::SplitOrder { first, .. } => Some(first.header.header),

@@ -23,6 +23,7 @@ pub fn follow_host_key(
     let finals = ledger.finals();
     let mut known = None;
     let signs = key.clone();
+
     let mut refresh = move || {
         let public = ledger
             .roster()
@@ -38,6 +39,7 @@ pub fn follow_host_key(
                 node's key directory; a new key will be registered");
         }
     };
+
     refresh();
     spawn_restarted(
         "host-key",

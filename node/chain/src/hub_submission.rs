@@ -48,11 +48,14 @@ impl HubSubmission {
         // ends a stall.
         let is_stalled = ledger.reader().still_ms() > LONG_POLL_MS
             || ledger.reader().block_age_ms() > VALIDITY_MAX_MS;
+
         let mut batches: BTreeMap<Recipients, Vec<SignedTransaction>> = BTreeMap::new();
         let hubs = peers.hubs().peers();
         let pool = ledger.transactions().pool();
         self.schedule
             .retain(hubs, |(account, nonce)| pool.holds_nonce(account, *nonce));
+
+        // A transaction behind a nonce gap cannot be included yet, so it goes only to the hubs.
         for (recipients, (account, nonce)) in
             self.schedule
                 .due(monotonic(), is_stalled, BATCH_TRANSACTIONS_MAX)
@@ -68,12 +71,14 @@ impl HubSubmission {
                 .or_default()
                 .extend(pool.get(&account, nonce).cloned());
         }
+
         for batch in batches.values_mut() {
             let mut blocked = pool.blocked_exempt(batch);
             blocked.retain(|signed| pool.is_gapless(&signed.tx.account, signed.tx.nonce));
             batch.splice(..0, blocked);
         }
         drop(pool);
+
         for (recipients, batch) in batches {
             send_as(
                 TxMessage::Relay,

@@ -142,6 +142,7 @@ impl ObserverDriver {
         if self.observer.halted().is_some() || (age_ms < POLL_TIMEOUT_MS && !is_overdue()) {
             return;
         }
+
         if let Some(hub) = self
             .hub_sync
             .choose(|poller, hubs| poller.probe(clock::monotonic(), hubs, tip))

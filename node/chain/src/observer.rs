@@ -78,6 +78,7 @@ impl ObserverDriver {
         let mut tip_timer = shared_tick::interval(POLL_INTERVAL);
         // A node that replays the chain starts many epochs, and should not wait for a tick in each.
         self.ask_ahead();
+
         loop {
             if self.ledger.disk().is_read_only() && !self.wait_for_room(feed).await {
                 return Ended::Closed;
@@ -98,6 +99,7 @@ impl ObserverDriver {
                 }
                 () = tokio::time::sleep(pause) => self.observer.tick(now()),
             };
+
             self.drain_actions(actions);
             if self.is_epoch_over {
                 return Ended::EpochOver;
@@ -139,6 +141,7 @@ impl ObserverDriver {
         if self.block_sources().is_some() || !self.is_current_round(header.round) {
             return Vec::new();
         }
+
         match content {
             Announced::Block(block) => self.observer.on_block(now(), from, block, certificate),
             Announced::Header(header) => {
@@ -190,6 +193,7 @@ impl ObserverDriver {
             // validator set yet.
             self.fetch_validator_set_proof(self.polls);
         }
+
         for (block, certificate) in blocks {
             if self.is_epoch_over {
                 break;
@@ -211,6 +215,7 @@ impl ObserverDriver {
             // never fills.
             self.drain_actions(std::mem::take(&mut actions));
         }
+
         // Announcements of later epochs cannot be verified, so they do not tell the observer how
         // far behind it is.
         let tip = self.observer.tip().height;
@@ -280,6 +285,7 @@ impl ObserverDriver {
                 return Ok(None);
             }
         };
+
         let commitment = execution.commitment;
         self.applied = Some(now());
         if commitment.hash() == certificate.commitment {
@@ -302,6 +308,7 @@ impl ObserverDriver {
             if let Err(error) = written {
                 super::stop_process(&error);
             }
+
             self.ledger
                 .replication()
                 .publish(&stored, &changes, &transactions, false);
@@ -368,6 +375,7 @@ impl ObserverDriver {
             }
             Err(error) => super::stop_process(&error),
         }
+
         let place = self.place();
         let next = shown
             .validator_set_changes
@@ -376,6 +384,7 @@ impl ObserverDriver {
         if next.is_some_and(|next| !self.ledger.trust().branch().admits(next)) {
             return Vec::new();
         }
+
         let authority = match self.ledger.reader().authority(place) {
             Ok(authority) => authority,
             Err(error) => super::stop_process(&error),
@@ -438,6 +447,7 @@ impl ObserverDriver {
         if !self.ledger.trust().branch().admits(&handover) {
             return;
         }
+
         match self.ledger.reader().store().apply_set_change(&handover) {
             Ok(()) => self.ledger.replication().refresh_roster(),
             Err(error @ ApplySetChangeError::Removed(_)) => {
@@ -446,6 +456,7 @@ impl ObserverDriver {
             }
             Err(error) => super::stop_process(&error),
         }
+
         let (epoch, round) = handover.leads_to();
         let height = self.observer.tip().height;
         tracing::info!(%height, %epoch, %round, "following a chain restart");
@@ -463,6 +474,7 @@ impl ObserverDriver {
             // The long poll does not depend on gossip or on the validator set.
             return;
         }
+
         let is_old = |at: TimeMs| now().0.saturating_sub(at.0) >= POLL_AFTER_IDLE_MS;
         let is_silent = self.applied.is_none_or(is_old) || is_old(self.observer.tip().time);
         let is_changing = |state: &dyn StateRead| {
@@ -493,6 +505,7 @@ impl ObserverDriver {
         let Ok(known) = self.ledger.reader().authority(self.place()) else {
             return;
         };
+
         let control = self.control.clone();
         let feeder = self.feeder.clone();
         supervise::spawn("validator-sets", async move {
@@ -516,6 +529,7 @@ impl ObserverDriver {
             None => self.peers.to_ask(attempt as usize),
         };
         let Some((node, peer)) = source else { return };
+
         let control = self.control.clone();
         let feeder = self.feeder.clone();
         supervise::spawn("blocks", async move {

@@ -46,6 +46,7 @@ pub fn offences(json: &[u8]) -> Result<Vec<Equivocation>, OffenceError> {
             Ok(found)
         };
     }
+
     Ok(vec![
         serde_json::from_slice(json).map_err(OffenceError::Form)?,
     ])

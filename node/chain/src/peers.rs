@@ -104,12 +104,14 @@ impl Peers {
         let own = self.control.local_peer_id();
         let is_able =
             |peer: &PeerId| *peer != own && self.control.is_connected(peer) && !is_spent(peer);
+
         // An ordinary node keeps no connection to the validators, so the request dials them.
         let may_dial = !self.hubs().connected().is_empty();
         let validators = self.validators().map(|(_, peer)| peer);
         let mut found: Vec<PeerId> = validators
             .filter(|peer| is_able(peer) || (may_dial && !is_spent(peer)))
             .collect();
+
         let missing = SNAPSHOT_PEERS_MIN.saturating_sub(found.len());
         // A public relay limits the bytes of a circuit.
         let others = self
@@ -148,11 +150,13 @@ impl Peers {
         if let Some(hub) = attempt.checked_rem(hubs.len()).and_then(|at| hubs.get(at)) {
             return Some((hub.node, hub.peer));
         }
+
         let own = self.control.local_peer_id();
         let mut candidates: Vec<(NodeId, PeerId)> = self
             .validators()
             .filter(|(_, peer)| *peer != own && self.control.is_connected(peer))
             .collect();
+
         if let Some(node) = self.own_node()
             && self.own_role() == Some(Role::Hub)
         {
@@ -170,6 +174,7 @@ impl Peers {
             candidates.extend(others);
             return self.rotate(candidates, |_| true, attempt);
         }
+
         if self.control.is_membership_closed() {
             let members = self
                 .control
@@ -182,11 +187,11 @@ impl Peers {
             candidates.extend(members);
             return self.rotate(candidates, |_| true, attempt);
         }
+
         if candidates.is_empty() {
             let others = self
                 .connected()
                 .map(|info| (self.node_of(&info.peer).unwrap_or(NodeId(0)), info.peer));
-            let others: Vec<_> = others.filter(|other| !candidates.contains(other)).collect();
             candidates.extend(others);
         }
         candidates

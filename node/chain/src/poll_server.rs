@@ -144,12 +144,14 @@ impl PollServer {
         let hold = Duration::from_millis(LONG_POLL_MS);
         // The tip below shows whether this timed out.
         let _ = tokio::time::timeout(hold, finals.wait_for(|tip| tip.height > after)).await;
+
         // The other requests wait here while the first one reads.
         let mut answers = self.answers.lock().await;
         let tip = *finals.borrow();
         if tip.height <= after {
             return asked.answer::<NextBlocks>(&Ok(Vec::new()));
         }
+
         if answers.tip != tip.height || answers.by_after.len() as u64 > RECENT_BLOCKS {
             *answers = Answers {
                 tip: tip.height,
@@ -167,6 +169,7 @@ impl PollServer {
             body
         };
         drop(answers);
+
         let prefix = self.ledger.control().prefix_of(&asked.peer);
         match await_turn(&self.sending, asked.peer, prefix, body.clone()).await {
             Some(body) => asked.reply.send(body),

@@ -64,6 +64,7 @@ impl RecentFinals {
         if transactions.is_empty() {
             return;
         }
+
         let mut kept = self.lock();
         for (id, outcome) in transactions.iter().zip(outcomes) {
             for waiting in kept.waiting.remove(id).into_iter().flatten() {
@@ -71,12 +72,14 @@ impl RecentFinals {
                 let _ = waiting.send((height, outcome.clone()));
             }
         }
+
         let named = transactions
             .iter()
             .zip(outcomes)
             .map(|(id, outcome)| (*id, (height, outcome.clone())));
         kept.outcomes.extend(named);
         kept.blocks.push_back(transactions.to_vec());
+
         while kept.outcomes.len() > TRANSACTIONS_MAX
             && kept.blocks.len() > 1
             && let Some(oldest) = kept.blocks.pop_front()

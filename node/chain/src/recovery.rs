@@ -170,10 +170,12 @@ fn open_voter(stopped: &Stopped) -> Result<Voter, RecoveryError> {
         .find(|seat| seat.key == key.public())
         .map(|seat| seat.node);
     let me = own.ok_or(RecoveryError::NoValidator { epoch: epoch.0 })?;
+
     // Its forgotten votes may have made a block final, together with those of other validators.
     if store.fence()?.is_some() && !store.has_signed()? && seats.len() > 1 {
         return Err(RecoveryError::NoSignLog);
     }
+
     let log = RaftLog::open(
         Arc::clone(&stopped.kv),
         GroupId::global(epoch.0, round.0),
@@ -252,6 +254,7 @@ pub fn order(
 pub fn apply(config: &Config, signed: &SignedRestart) -> Result<FinalTip, RecoveryError> {
     let stopped = Stopped::open_public(config)?;
     let halted = stopped.halted()?;
+
     let round = query::tip(&stopped.store)?.round;
     let cause = halted.as_ref().map(|report| report.cause);
     let tip = apply_restart(&stopped.store, signed, cause, TimeMs(clock::wall_ms()))?;
@@ -260,6 +263,7 @@ pub fn apply(config: &Config, signed: &SignedRestart) -> Result<FinalTip, Recove
         stopped.store.set_fence(None)?;
     }
     stopped.sync()?;
+
     let path = halt_path(stopped.data.path());
     if halted.is_some() {
         let aside = path.with_extension(format!("json.before-round-{}", signed.command.round));

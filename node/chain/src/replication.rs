@@ -83,10 +83,12 @@ impl Replication {
         self.0.transactions.on_final(stored, transactions);
         self.0.role.set_last_proposer(stored.block.header.proposer);
         self.follow_topology(changes);
+
         let header = stored.block.header;
         if announce && self.is_announcer(&stored.block) {
             self.announce(stored);
         }
+
         self.0.metrics.blocks_final.inc();
         self.0
             .metrics
@@ -96,6 +98,7 @@ impl Replication {
             .metrics
             .final_height
             .set(i64::try_from(header.height.0).unwrap_or(i64::MAX));
+
         for failed in stored
             .due
             .iter()
@@ -104,10 +107,13 @@ impl Replication {
             self.0.metrics.due_failed.inc();
             tracing::error!(height = %header.height, ?failed, "scheduled ledger action failed and was skipped on all nodes; this is a bug");
         }
+
         self.0
             .metrics
             .pool_transactions
             .set(i64::try_from(self.0.transactions.pool().len()).unwrap_or(i64::MAX));
+
+        // Set the tip last, so that whoever waits for it sees the updates above.
         self.0.reader.set_tip(FinalBlockTip {
             height: header.height,
             time: header.time,
@@ -240,6 +246,7 @@ impl Replication {
             content,
             certificate: stored.certificate.clone(),
         };
+
         // Publishing fails without subscribers or when the queue is full. Observers fetch the
         // blocks they miss.
         let _ = self
@@ -280,6 +287,7 @@ fn log_outcomes(stored: &StoredBlock, transactions: &[TxId]) {
     if !tracing::enabled!(Level::DEBUG) {
         return;
     }
+
     for (id, outcome) in transactions.iter().zip(&stored.outcomes) {
         let _span = transaction_span(*id).entered();
         let proposal = match outcome {
@@ -298,6 +306,7 @@ fn log_outcomes(stored: &StoredBlock, transactions: &[TxId]) {
         let _span = debug_span!("proposal", id = %proposal).entered();
         debug!(%outcome, "governance transaction is final");
     }
+
     for event in &stored.due {
         if let DueEvent::Proposal { proposal, status } = event {
             let _span = debug_span!("proposal", id = %proposal).entered();

@@ -30,6 +30,7 @@ pub(crate) async fn follow_set_changes(
             .map_err(|error| SnapshotSyncError::Storage(error.to_string()))?,
     };
     check_source(ledger, peer, [authority.validators()])?;
+
     let mut last = Vec::new();
     while let Some(shown) = validator_set_proof::ask(control, peer, authority.place()).await {
         let next = shown.verify(authority.clone())?;
@@ -58,6 +59,7 @@ pub(crate) async fn follow_set_changes(
                 checkpoint.check_validators(handover.leads_to().0, handover.validators())?;
             }
         }
+
         if shown.certificate.is_some() {
             last.extend(shown.validator_set_changes);
             return Ok((next, last));
@@ -67,6 +69,7 @@ pub(crate) async fn follow_set_changes(
                 "the validator-set proof is incomplete but contains no new changes".to_owned(),
             ));
         }
+
         ledger
             .reader()
             .store()
@@ -79,6 +82,7 @@ pub(crate) async fn follow_set_changes(
         {
             *followed = Some(authority);
         }
+
         authority = next;
         last = shown.validator_set_changes;
     }

@@ -109,6 +109,7 @@ impl ServedSnapshots {
             .as_ref()
             .and_then(|before| before.last_request_at);
         let is_in_use = last_request_at.is_some_and(|at| now.since_ms(at) < IN_USE_MS);
+
         // The requester verifies the snapshot against the current validator set, so a snapshot from
         // an earlier set would be rejected.
         let last = self
@@ -168,6 +169,7 @@ impl SendingBudget {
     fn reserve(&self, peer: PeerId, prefix: AddressPrefix, bytes: usize) -> Option<Arc<()>> {
         let mut held = self.0.lock();
         held.retain(|chunk| chunk.permit.strong_count() > 0);
+
         let total_bytes = held
             .iter()
             .map(|chunk| chunk.bytes)
@@ -183,6 +185,7 @@ impl SendingBudget {
         if total_bytes > limit_bytes || of_peer >= PER_SOURCE_MAX {
             return None;
         }
+
         let permit = Arc::new(());
         held.push(SentChunk {
             peer,
@@ -231,12 +234,15 @@ impl SnapshotServer {
             .0
             .checked_sub(self.age_max)
             .map(Height);
+
         let mut available = self.available();
         if let Some(snapshot) = available.current(monotonic(), stale, place) {
             let answer = manifest_parts::cut(snapshot.height, &snapshot.manifest, 0);
             drop(available);
             return asked.answer::<GetManifest>(&answer);
         }
+
+        // The first request starts a new snapshot, and later ones wait for it.
         match &mut available.waiting {
             Some(waiting) if waiting.len() < WAITING_MAX => waiting.push(asked),
             Some(_) => asked.reply.busy(),
@@ -321,6 +327,7 @@ fn create_and_serve(server: Arc<SnapshotServer>) {
     let sending = Arc::clone(&server.sending);
     let weak = Arc::downgrade(&server);
     let making = CreationGuard(Some(server));
+
     let made = ledger
         .reader()
         .store()
@@ -331,6 +338,7 @@ fn create_and_serve(server: Arc<SnapshotServer>) {
                 }
                 return;
             };
+
             let (chunks, asked) = sync_channel(WAITING_MAX);
             let manifest = view.manifest.encode();
             let header = view.manifest.header;
@@ -348,6 +356,7 @@ fn create_and_serve(server: Arc<SnapshotServer>) {
             for asked in making.end(Some(snapshot)) {
                 asked.answer::<GetManifest>(&answer);
             }
+
             serve_until_idle(&asked, IDLE_TIMEOUT, monotonic, |(index, asked)| {
                 send_chunk(view, index, asked, &ledger, &sending)
             });
@@ -380,6 +389,7 @@ fn send_chunk(
     if !may_send {
         return asked.reply.busy();
     }
+
     match view.chunk(index) {
         Ok(Some(bytes)) => {
             ledger.metrics().sync_chunks_served.inc();

@@ -244,6 +244,7 @@ impl<'a> SnapshotSync<'a> {
         let chunks = manifest.manifest().chunks.len();
         let sources = self.offers.sources(content).len();
         tracing::info!(%height, chunks, sources, "downloading a certified snapshot");
+
         let plan = ChunkPlan::new(chunks);
         let assembler = Assembler::new(manifest);
         let mut download = Download {
@@ -258,6 +259,7 @@ impl<'a> SnapshotSync<'a> {
         let started = monotonic();
         let mut speed_tests = SpeedTests::new(started, chunks);
         let mut is_trusted = true;
+
         while !download.plan.is_complete() {
             let is_connected = self.ask_for_offers();
             self.ask_for_chunks(&mut download);
@@ -267,6 +269,8 @@ impl<'a> SnapshotSync<'a> {
                     chunks,
                 });
             }
+
+            // Give up on a snapshot that arrives too slowly, so that another offer gets its turn.
             let idle_ms = download.plan.idle_ms(monotonic());
             let lag_ms = match (self.control.is_membership_closed(), is_trusted) {
                 (false, _) => download.plan.lag_ms(monotonic()),
@@ -284,6 +288,7 @@ impl<'a> SnapshotSync<'a> {
             if let Some(turn) = speed_tests.due(monotonic(), download.plan.missing(), lag_ms) {
                 self.test_speed(content, turn);
             }
+
             let until = download
                 .plan
                 .next_wakeup()
@@ -316,6 +321,7 @@ impl<'a> SnapshotSync<'a> {
                 None => {}
             }
         }
+
         let store = self.ledger.reader().store();
         let Download {
             assembler, pairs, ..
@@ -351,6 +357,7 @@ impl<'a> SnapshotSync<'a> {
     /// the caller must keep waiting instead of falling back to block sync.
     fn ask_for_offers(&mut self) -> bool {
         let is_connected = self.peers.connected().next().is_some();
+
         // Thousands of ordinary nodes start every day, so they prefer their hubs to the validators.
         let hubs = self
             .peers
@@ -366,6 +373,7 @@ impl<'a> SnapshotSync<'a> {
             }
             connected.extend(self.peers.for_snapshots(|peer| self.offers.is_spent(peer)));
         }
+
         let own = self.ledger.reader().tip().height;
         for peer in self.offers.to_ask(monotonic(), connected) {
             let ledger = self.ledger.clone();
@@ -395,6 +403,7 @@ impl<'a> SnapshotSync<'a> {
         for peer in self.offers.sources(download.content) {
             download.plan.add_source(peer);
         }
+
         let due = download.plan.due(monotonic());
         self.ledger.metrics().count_late_chunks(due.late);
         for ask in due.asks {
@@ -422,6 +431,7 @@ impl<'a> SnapshotSync<'a> {
         let Some((source, height)) = self.offers.rival(content, turn) else {
             return;
         };
+
         let control = self.control.clone();
         let sent_at = monotonic();
         self.requests.start(
@@ -513,6 +523,7 @@ impl<'a> SnapshotSync<'a> {
             },
             Err(outcome) => outcome,
         };
+
         self.ledger.metrics().count_chunk(outcome);
         let was_source = download.plan.is_source(&source);
         download.plan.on_outcome(source, chunk, outcome);
@@ -566,6 +577,7 @@ async fn offer_of(
     if height < far {
         return Ok(None);
     }
+
     let manifest = tokio::time::timeout(MANIFEST_TIMEOUT, manifest_of(control, peer)).await;
     let manifest = manifest
         .map_err(|_| SnapshotSyncError::Peer("the manifest download timed out".to_owned()))??;
@@ -573,6 +585,7 @@ async fn offer_of(
         follow_set_changes(ledger, control, peer, followed).await?;
     let own = ledger.reader().tip().height;
     let manifest = manifest.verify(&ledger.reader().context(), authority.validators(), own)?;
+
     // A recovery has already decided against the later blocks of an earlier round.
     let header = &manifest.manifest().header;
     let tip = ledger
@@ -582,6 +595,7 @@ async fn offer_of(
     if header.round < tip.round || ledger.trust().branch().drops(header) {
         return Err(SnapshotSyncError::OtherBranch);
     }
+
     if let Some(checkpoint) = ledger.trust().checkpoint() {
         let (epoch, _) = authority.place();
         checkpoint.check_header(header)?;
@@ -593,6 +607,7 @@ async fn offer_of(
             check_skipped_checkpoint(control, peer, checkpoint).await?;
         }
     }
+
     Ok(Some(Offer {
         manifest,
         validator_set_changes,

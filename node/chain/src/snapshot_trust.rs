@@ -112,6 +112,7 @@ fn is_operator_among(members: &[KnownMember], peer: PeerId) -> bool {
 pub(crate) fn unconfirmed_operators(ledger: &LedgerHandle) -> Result<Vec<PublicKey>, StateError> {
     let operators = ledger.reader().read(query::operators)?.keys;
     let known = known_members(ledger)?;
+
     let mut unconfirmed = Vec::new();
     for member in ledger
         .reader()
@@ -257,6 +258,7 @@ fn trusted_peers(ledger: &LedgerHandle, members: &[KnownMember]) -> Option<Vec<P
     {
         return None;
     }
+
     let own_height = ledger.reader().tip().height;
     let accepted = ledger
         .trust()
@@ -265,6 +267,7 @@ fn trusted_peers(ledger: &LedgerHandle, members: &[KnownMember]) -> Option<Vec<P
         .accepted
         .filter(|(_, at)| own_height <= *at)
         .map(|(name, _)| name);
+
     let mut trusted = Vec::new();
     for member in members {
         if member.is_operator || accepted.as_ref() == Some(&member.name) {
@@ -300,11 +303,15 @@ pub(crate) async fn allows(
     let Some(trusted) = trusted_peers(ledger, &members) else {
         return Ok(true);
     };
+
+    // Accept a snapshot that a trusted peer offers, or that leaves the members as they are.
     if trusted.iter().any(|peer| sources.contains(peer))
         || tokio::task::block_in_place(|| keeps_members(ledger, pairs))?
     {
         return Ok(true);
     }
+
+    // Otherwise a trusted peer must have the snapshot's block.
     let result = BlockResult::of(&manifest.certificate);
     if join_all(
         trusted
@@ -316,6 +323,7 @@ pub(crate) async fn allows(
     {
         return Ok(true);
     }
+
     let source = members
         .into_iter()
         .find(|it| it.peer().is_some_and(|peer| sources.contains(&peer)));
@@ -334,6 +342,7 @@ fn keeps_members(ledger: &LedgerHandle, pairs: &[Pair]) -> Result<bool, StateErr
     if !ledger.trust().branch().record().former_members.is_empty() {
         return Ok(false);
     }
+
     let mut offered = MemoryState::new();
     offered.apply(
         pairs
@@ -342,11 +351,13 @@ fn keeps_members(ledger: &LedgerHandle, pairs: &[Pair]) -> Result<bool, StateErr
             .map(|(key, value)| (key, Some(value)))
             .collect(),
     );
+
     if let Some(token) = newer_token(ledger) {
         // A returning member is part of the token's digest, and a new member is not.
         if admission_digest(&offered)? == token.admission_digest {
             return Ok(true);
         }
+
         let own_peer = ledger.control().local_peer_id();
         undo_admission(&mut offered, ledger.wallet().account(), |key| {
             roster::peer_of(key) == Some(own_peer)

@@ -61,6 +61,7 @@ impl Progress {
         } else {
             RECOVER_COMMAND
         };
+
         if let Some(Blocker::SplitOrder { proposer, height }) = blocker {
             return Some(format!(
                 "no block has become final on this node for {}: validator {proposer} gave the \
@@ -70,6 +71,7 @@ impl Progress {
                 SpanMs(still_ms)
             ));
         }
+
         let ahead_ms = block_time.0.saturating_sub(now.0);
         let behind_ms = now.0.saturating_sub(block_time.0);
         if height.0 == 0 {
@@ -82,6 +84,7 @@ impl Progress {
                 SpanMs(still_ms)
             ));
         }
+
         // Block timestamps reveal a wrong local clock only while new blocks are arriving.
         let do_blocks_arrive = has_advanced && still_ms <= NO_PROGRESS_MS;
         // The next block corrects a wrong time, so a stall has another cause.
@@ -93,6 +96,7 @@ impl Progress {
                 SpanMs(ahead_ms)
             ));
         }
+
         if still_ms > STALLED_MS {
             let votes = blocker.and_then(missing_votes).unwrap_or_default();
             if kind.is_membership_closed() {
@@ -119,6 +123,7 @@ impl Progress {
                 SpanMs(still_ms)
             ));
         }
+
         if behind_ms <= STALLED_MS {
             return None;
         }

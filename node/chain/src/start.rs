@@ -150,6 +150,7 @@ pub fn start(parts: LedgerParts<'_>) -> Result<LedgerService, LedgerStartError> 
         disk,
         ..
     } = parts;
+
     let context = genesis.context();
     let store = open_store(kv, &settings);
     if query::is_initialized(&store)? {
@@ -165,6 +166,7 @@ pub fn start(parts: LedgerParts<'_>) -> Result<LedgerService, LedgerStartError> 
         store.replace_state(&genesis.initial_changes()?, None)?;
     }
     refuse_wiped(&store, identity, store_id)?;
+
     let branch = BranchStore::open(&dir);
     let checkpoint = parts
         .checkpoint
@@ -172,6 +174,7 @@ pub fn start(parts: LedgerParts<'_>) -> Result<LedgerService, LedgerStartError> 
     if let Some(checkpoint) = &checkpoint {
         check_against_checkpoint(&store, checkpoint)?;
     }
+
     let tip = query::tip(&store)?;
     let validators = query::validator_set(&store)?;
     let key = identity.validator();
@@ -181,6 +184,7 @@ pub fn start(parts: LedgerParts<'_>) -> Result<LedgerService, LedgerStartError> 
         .find(|one| one.key == key.public())
         .map(|one| one.node);
     branch.adopt_applied(&store)?;
+
     let (submissions, requests) = SubmissionQueue::new();
     let tip = FinalBlockTip {
         height: tip.height,
@@ -209,6 +213,7 @@ pub fn start(parts: LedgerParts<'_>) -> Result<LedgerService, LedgerStartError> 
         validator_key: identity.validator(),
     });
     handle.replication().refresh_roster();
+
     let sync = SyncServer::new(handle.clone(), settings.snapshot_after_blocks);
     let peers = Peers::new(roster, control.clone());
     peers.follow(validators);
@@ -228,6 +233,7 @@ pub fn start(parts: LedgerParts<'_>) -> Result<LedgerService, LedgerStartError> 
         feed,
         votes: None,
     };
+
     Ok(LedgerService {
         handle,
         validator,
@@ -329,6 +335,7 @@ impl LedgerService {
             ledger: handle.clone(),
             feeder: epochs.feeder.clone(),
         };
+
         spawn_restarted(
             "sync",
             (sync, control.accept(lanes::SYNC)?),
@@ -350,6 +357,7 @@ impl LedgerService {
                 Box::pin(pruning::run(ledger, retention_ms))
             });
         }
+
         let (sponsoring, asked) = SponsorQueue::new();
         let sponsor = SponsorService::new(asked, handle.clone(), key);
         spawn_restarted("sponsor", sponsor, |sponsor| Box::pin(sponsor.run()));
@@ -361,6 +369,7 @@ impl LedgerService {
             "forwarding",
             submission::forward(handle.clone(), epochs.peers.clone()),
         );
+
         epochs.start(groups).await?;
         Ok(Announcer::new(handle.reader().clone(), sink))
     }

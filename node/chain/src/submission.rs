@@ -79,6 +79,7 @@ pub(crate) async fn forward(ledger: LedgerHandle, peers: Peers) {
         if is_resend {
             wait_log.update(&ledger, &peers);
         }
+
         // After a change of role, the fresh state sends the whole mempool along the new path.
         if peers.hubs().is_ordinary() {
             direct = DirectSubmission::default();
@@ -88,6 +89,7 @@ pub(crate) async fn forward(ledger: LedgerHandle, peers: Peers) {
             }
             continue;
         }
+
         through_hubs = HubSubmission::default();
         direct.send(&ledger, &peers, is_resend);
         if !is_resend && peers.own_role() == Some(Role::Hub) {
@@ -114,6 +116,7 @@ impl DirectSubmission {
             .likely_leader()
             .and_then(|leader| peers.peer_of(leader));
         let all_validators = || peers.validators().map(|(_, peer)| peer).collect::<Vec<_>>();
+
         let mut fresh = ledger.transactions().outbox().take();
         if leader.is_some() && leader != self.last_leader {
             debug!(?leader, "forwarding transactions to a new leader");
@@ -122,12 +125,14 @@ impl DirectSubmission {
             fresh = ledger.transactions().pool().iter().cloned().collect();
             self.last_leader = leader;
         }
+
         // If this node is the leader, nothing needs to be sent.
         let to = match leader {
             Some(leader) if !self.rebroadcasts.is_backing_off(tip) => vec![leader],
             _ => all_validators(),
         };
         send_as(TxMessage::Submit, ledger.control(), &to, fresh);
+
         if is_resend && self.rebroadcasts.is_due(now, tip) {
             let since = TimeMs(clock::wall_ms().saturating_sub(OVERDUE_MS));
             let mut overdue = ledger
@@ -207,6 +212,7 @@ pub(crate) async fn receive(mut inbox: Inbox, ledger: LedgerHandle, sponsoring: 
         let Some(message) = decode::<TxMessage>(&mut inbound) else {
             continue;
         };
+
         let pass = match inbound.admit(&rule_of(&message).quota) {
             Ok(pass) => pass,
             Err(over) => {
@@ -217,20 +223,19 @@ pub(crate) async fn receive(mut inbox: Inbox, ledger: LedgerHandle, sponsoring: 
                 continue;
             }
         };
+
         // Only relayed transactions are forwarded, and only when they enter the mempool, so they
         // cannot loop.
-        let may_relay = || {
-            !ledger.reader().shared_roster().hubs().is_ordinary()
-                && ledger.reader().roster().node_of(&inbound.peer).is_some()
-        };
         let sender = ledger.reader().roster().node_of(&inbound.peer);
         let is_validator =
             sender.is_some_and(|node| ledger.reader().shared_roster().validators().contains(&node));
+        let may_relay = sender.is_some() && !ledger.reader().shared_roster().hubs().is_ordinary();
         let origin = match &message {
-            TxMessage::Relay(_) if may_relay() => Origin::Relayed,
+            TxMessage::Relay(_) if may_relay => Origin::Relayed,
             _ if is_validator => Origin::Validator,
             _ => Origin::Peer,
         };
+
         match message {
             TxMessage::Submit(batch) | TxMessage::Relay(batch)
                 if batch.len() > BATCH_TRANSACTIONS_MAX =>
@@ -252,6 +257,7 @@ pub(crate) async fn receive(mut inbox: Inbox, ledger: LedgerHandle, sponsoring: 
                     tracing::warn!(peer = %inbound.peer, "peer forwarded a transaction with an invalid signature");
                     inbound.blame();
                 }
+
                 let refused = answers.iter().filter(|answer| answer.is_err()).count();
                 ledger.metrics().transactions_refused.inc_by(refused as u64);
             }

@@ -45,6 +45,8 @@ impl SubmissionQueue {
 /// Processes submissions until all senders are dropped.
 pub(crate) async fn run(mut requests: mpsc::Receiver<Request>, ledger: LedgerHandle) {
     while let Some(first) = requests.recv().await {
+        // Combine the requests that are already queued, and note where each one starts in the
+        // batch.
         let mut batch = first.batch;
         let mut waiting = vec![(first.reply, 0)];
         while batch.len() < BATCH_TRANSACTIONS
@@ -53,6 +55,7 @@ pub(crate) async fn run(mut requests: mpsc::Receiver<Request>, ledger: LedgerHan
             waiting.push((next.reply, batch.len()));
             batch.extend(next.batch);
         }
+
         let is_large = batch.len() >= LARGE_BATCH;
         let submit = || {
             let senders: Vec<_> = batch.iter().map(|signed| signed.tx.account).collect();
@@ -69,6 +72,7 @@ pub(crate) async fn run(mut requests: mpsc::Receiver<Request>, ledger: LedgerHan
         } else {
             submit()
         };
+
         // Iterate in reverse, so that each request's results can be split off the end of `answers`.
         for (reply, at) in waiting.into_iter().rev() {
             // If the client has gone away, its transactions still stay in the mempool.

@@ -73,6 +73,7 @@ impl SyncServer {
             let Some(reply) = inbound.reply.take() else {
                 continue;
             };
+
             let request = self.polls.classify(&inbound.peer, request);
             match inbound.admit(&rule_of(&request).quota) {
                 Ok(pass) => self.begin(
@@ -213,6 +214,7 @@ impl SyncServer {
         // Read the tip first, so that a block that becomes final meanwhile is not reported as pruned.
         let is_final = (Height(1)..=self.ledger.reader().tip().height.min(to)).contains(&from);
         let mut last = to.0.min(from.0.saturating_add(BLOCKS_PER_ANSWER - 1));
+
         // An outdated node must be able to decode the block that activates an upgrade, or it never
         // learns why it stops.
         let protocol = self
@@ -223,6 +225,7 @@ impl SyncServer {
         if let Some(since) = protocol.next_activation(from) {
             last = last.min(since.0.saturating_sub(1));
         }
+
         let mut blocks = Vec::new();
         let mut bytes = 0;
         for height in from.0..=last {
@@ -235,6 +238,7 @@ impl SyncServer {
             }
             blocks.push((stored.block, stored.certificate));
         }
+
         if is_final && blocks.is_empty() {
             return Ok(Err(Pruned));
         }

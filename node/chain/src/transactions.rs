@@ -93,6 +93,7 @@ impl Transactions {
         if let Some((height, outcome)) = self.0.recent.get(id) {
             return Ok(TxStatus::Final(height, outcome));
         }
+
         let failed =
             |error: mesh30k_consensus::storage::StoreError| StateError::Storage(error.to_string());
         if let Some((height, index)) = self.0.reader.store().transaction(id).map_err(failed)?
@@ -105,6 +106,8 @@ impl Transactions {
         {
             return Ok(TxStatus::Final(height, outcome));
         }
+
+        // A validator also knows the blocks that Raft has ordered but that are not final yet.
         if let Some(height) = self
             .0
             .role
@@ -113,6 +116,7 @@ impl Transactions {
         {
             return Ok(TxStatus::Ordered(height));
         }
+
         Ok(if self.pool().contains(id) {
             TxStatus::Accepted
         } else {

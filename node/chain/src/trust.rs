@@ -90,6 +90,7 @@ impl ChainTrust {
         {
             return None;
         }
+
         let remedy = match &refused.source {
             Some(name) => format!("run `mesh30k node recover --accept {name}` if you trust {name}"),
             None => "stop this node and run `mesh30k join TOKEN` with a new token".to_owned(),

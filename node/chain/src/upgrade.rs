@@ -30,6 +30,7 @@ fn due_signal(ledger: &LedgerHandle) -> Option<SignalVersion> {
         return (version >= record.version && version != record.supported_by(me))
             .then_some(SignalVersion { version });
     }
+
     let pending = ledger.reader().pending_upgrade()?;
     let me = ledger
         .role()
@@ -54,6 +55,7 @@ pub(crate) async fn watch(ledger: &LedgerHandle) {
     let mut tries = 0_u32;
     loop {
         shared_tick::sleep(CHECK_INTERVAL).await;
+
         let warning = ledger.reader().upgrade_warning();
         if let Some(sentence) = &warning
             && warning != warned
@@ -61,6 +63,7 @@ pub(crate) async fn watch(ledger: &LedgerHandle) {
             tracing::warn!("{sentence}");
         }
         warned = warning;
+
         let Some(signal) = due_signal(ledger) else {
             tries = 0;
             continue;
@@ -77,6 +80,7 @@ pub(crate) async fn watch(ledger: &LedgerHandle) {
                 tracing::warn!(%error, "cannot signal the supported protocol version; retrying")
             }
         }
+
         shared_tick::sleep(RETRY_BACKOFF.delay(tries)).await;
         tries = tries.saturating_add(1);
     }

@@ -70,11 +70,13 @@ impl WaitLog {
         if overdue.is_empty() && self.0.is_empty() {
             return Ok(());
         }
+
         let is_frozen = ledger
             .reader()
             .read(|state| query::freeze(state, &Scope::Global))?
             .is_some();
         let common = common_reason(ledger, peers)?;
+
         let mut before = std::mem::take(&mut self.0);
         for pending in overdue {
             let reason = match pending.missing_nonce {
@@ -87,6 +89,7 @@ impl WaitLog {
             }
             self.0.insert(pending.id, reason);
         }
+
         // The remaining transactions have left the mempool. It logs expiries and evictions itself.
         for id in before.into_keys() {
             let _span = transaction_span(id).entered();
@@ -120,6 +123,7 @@ fn common_reason(ledger: &LedgerHandle, peers: &Peers) -> Result<Reason, StateEr
             leader: ledger.role().likely_leader().map(|NodeId(node)| node),
         });
     }
+
     // The chain does not advance. Only a validator can see why.
     if let Some(side) = ledger.role().validator() {
         let quorum = reader.read(query::validator_set)?.quorum();
@@ -144,6 +148,7 @@ fn common_reason(ledger: &LedgerHandle, peers: &Peers) -> Result<Reason, StateEr
             });
         }
     }
+
     let min_interval_ms =
         reader.read(|state| query::parameter(state, Parameter::MinBlockIntervalMs))?;
     Ok(Reason::NoBlock { min_interval_ms })
@@ -158,6 +163,7 @@ fn log_reason(pending: &PendingTransaction, reason: &Reason) {
         ..
     } = *pending;
     let _span = transaction_span(id).entered();
+
     match reason {
         Reason::NonceGap { missing_nonce } => {
             debug!(waited_ms, %account, nonce, missing_nonce, "transaction waits: an earlier nonce is missing");

@@ -282,6 +282,7 @@ impl NodeWallet {
             if !may_submit(signed.id()) {
                 return Err(WalletError::Withheld);
             }
+
             // A transaction that the mempool refuses has not left this node, so it is safe to sign
             // another.
             let pause = match self.0.transactions.submit(signed.clone()) {
@@ -308,6 +309,7 @@ impl NodeWallet {
                 )) => CHECK_INTERVAL,
                 Err(error) => return Err(WalletError::of_refusal(self.account(), error)),
             };
+
             drop(reservation);
             tokio::time::sleep(pause).await;
         }
@@ -325,6 +327,7 @@ impl NodeWallet {
             valid_until: signed.tx.valid_until,
             signed_at,
         };
+
         loop {
             if let Some(executed) = Executed::of(
                 id,
@@ -332,6 +335,7 @@ impl NodeWallet {
             ) {
                 return Ok(Some(executed));
             }
+
             let Some(view) = self.view()? else { continue };
             match sent.fate(&view) {
                 Fate::Pending => {

@@ -86,6 +86,7 @@ impl Draft {
     ) -> io::Result<()> {
         let root = path(dir, version);
         if_present(fs::remove_dir_all(&root))?;
+
         let fill = || -> io::Result<()> {
             let mut draft = Self {
                 dir: dir.to_owned(),
@@ -101,6 +102,7 @@ impl Draft {
             sync_tree(&root)?;
             sync(dir)
         };
+
         // If the removal fails too, the next attempt repeats it.
         fill().inspect_err(|_| drop(fs::remove_dir_all(&root)))
     }
@@ -127,9 +129,11 @@ pub(super) fn apply(dir: &Path, version: usize, on_change: &dyn Fn()) -> io::Res
         mesh30k_files::remove(&list)?;
         on_change();
     }
+
     if root.join(NEW_DIR).try_exists()? {
         move_tree(&root.join(NEW_DIR), dir, on_change)?;
     }
+
     if_present(fs::remove_dir_all(&root))?;
     on_change();
     sync(dir)
@@ -147,6 +151,7 @@ fn delete(path: &Path, on_change: &dyn Fn()) -> io::Result<()> {
         }
         return Ok(());
     }
+
     for child in children(path)?
         .into_iter()
         .filter(|child| !child.ends_with("lost+found"))
@@ -157,6 +162,7 @@ fn delete(path: &Path, on_change: &dyn Fn()) -> io::Result<()> {
             delete(&child, on_change)?;
         }
     }
+
     match fs::remove_dir(path) {
         Ok(()) => sync(path.parent().unwrap_or(path)),
         Err(error) if path.is_symlink() || error.kind() == ErrorKind::ResourceBusy => Ok(()),

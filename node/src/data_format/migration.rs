@@ -79,6 +79,7 @@ impl<'a> Migration<'a> {
             return Ok(());
         };
         self.commit(first)?;
+
         for (found, step) in (1_usize..).zip(self.steps).skip(first - 1) {
             let next = found + 1;
             let summary = step.summary;
@@ -111,10 +112,12 @@ impl<'a> Migration<'a> {
         if !self.dir.is_dir() {
             return Ok(None);
         }
+
         // A starting node writes the markers before these, so look in the opposite order.
         let has_run = [spare::DIR, DATABASE_MARKER]
             .iter()
             .any(|name| self.dir.join(name).exists());
+
         let path = self.dir.to_owned();
         let supported = self.supported();
         match marker::read(self.dir).map_err(|error| self.failure(error))? {

@@ -94,10 +94,12 @@ pub(super) async fn start_member(
         roster,
         ..
     } = base;
+
     let attach_service = open_attach_service(base, data, me, &identity, profile)?;
     attach_service.start_reconciler(stop);
     let attached = attach_service.attached().clone();
     let reports = Arc::new(MeasuredReports::new(&attached, roster));
+
     let host_key =
         mesh30k_chain::follow_host_key(ledger.reader(), me, Arc::clone(&identity), stop.clone());
     let service = start_mesh(
@@ -111,27 +113,32 @@ pub(super) async fn start_member(
     let mesh = service.handle().clone();
     mesh.clock().wait_until_plausible(ledger).await;
     failure_detector::start(mesh.sectors(), ledger.reader(), data.path(), stop);
+
     let arrival = start_arrival(base, emulation, &mesh, host_key.clone(), harness)?;
     reports.set(arrival.clone());
     let healer = mesh30k_repair::heal::start(data, ledger, &mesh, &attached, stop)?;
     attached.join_events(&arrival);
     mesh.freezes().set_sink(Arc::new(arrival.clone()));
     serve_events(base, &arrival, stop)?;
+
     let reported_grid = if config.carbon.report {
         grid.clone()
     } else {
         None
     };
     let duties = start_duties(ledger, &mesh, &identity, reported_grid, &metrics, stop);
+
     let blobs = start_blobs(base, config, data, me, host_key.clone(), &metrics, stop)?;
     let resources = Monitor::new(config, monotonic());
     let (native, environments, caches) =
         open_native(config, data, api.address.port()).map_err(NodeError::Native)?;
     let sandbox = open_sandbox(config, data, &resources, &native).map_err(NodeError::Sandbox)?;
+
     // No job or model may start on a card that another program has filled.
     sandbox
         .pool()
         .set_gpu_memory(&Box::pin(native.gpus().read_memory()).await);
+
     let services = mesh30k_tasks::Services {
         ledger: ledger.clone(),
         control: control.clone(),
@@ -164,6 +171,7 @@ pub(super) async fn start_member(
         data.path(),
     );
     schedule::start(gateway.scores().clone(), data.path(), api.address, stop);
+
     let conflicts = mesh30k_repair::conflicts::start(
         data.conflicts(),
         ledger.reader(),
@@ -174,6 +182,7 @@ pub(super) async fn start_member(
         stop,
     )?;
     mesh30k_membership::ledger_log::start(ledger.reader(), mesh.journal(), stop);
+
     let member = Member {
         mesh,
         arrival,
@@ -245,10 +254,12 @@ fn start_work(
     let attached = attached.clone();
     let identity = Arc::clone(identity);
     let shutdown = shutdown.clone();
+
     let tasks = mesh30k_tasks::start(services, &data.tasks())?;
     let scores = Scores::open(data.path().join("model-scores.json"));
     let models = mesh30k_models::calls::start(&tasks, &data.tasks(), &scores)?;
     let gateway = Gateway::new(models, scores);
+
     let plans = Plans::open(mesh30k_plans::Services {
         ledger,
         mesh,
@@ -327,6 +338,7 @@ fn open_native(
         disk_reserve_bytes: config.node.disk_resume_mib << 20,
     })?;
     runner.block_port(api_port);
+
     let quota_bytes = config.native.environments_mib << 20;
     let environments =
         Environments::new(runner.clone(), data_dir.join(ENVIRONMENTS_DIR), quota_bytes)?;
@@ -342,6 +354,7 @@ fn open_sandbox(
 ) -> std::io::Result<Sandbox> {
     let readings = resources.latest().readings;
     let worker = vec![std::env::current_exe()?.into(), "sandbox-worker".into()];
+
     let parallel = match config.tasks.parallel {
         0 => readings.cores as usize,
         parallel => parallel,
@@ -355,6 +368,7 @@ fn open_sandbox(
         memory_bytes,
         gpus,
     };
+
     Sandbox::new(SandboxSettings {
         worker,
         cache_dir: data.compiled(),
@@ -380,6 +394,7 @@ fn start_blobs(
 ) -> Result<Blobs, BlobError> {
     let purchases = ledger.reader().clone();
     let members = ledger.reader().clone();
+
     Blobs::start(BlobParts {
         me,
         context: ledger.reader().context(),

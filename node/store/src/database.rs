@@ -66,6 +66,7 @@ pub(crate) fn options() -> Result<Options, rocksdb::Error> {
     options.set_arena_block_size(ARENA_BLOCK_BYTES);
     options.set_max_write_buffer_number(MEMTABLES_MAX);
     options.set_compression_type(DBCompressionType::Lz4);
+
     // All table files stay open, so a reader in another process keeps those that a compaction
     // deletes.
     options.set_max_open_files(-1);
@@ -73,6 +74,7 @@ pub(crate) fn options() -> Result<Options, rocksdb::Error> {
     // One thread flushes and one compacts. All databases of the process share them.
     options.set_max_background_jobs(2);
     options.set_stats_persist_period_sec(0);
+
     // The node reads most values once, when it starts.
     let mut blocks = BlockBasedOptions::default();
     blocks.disable_cache();
@@ -154,6 +156,7 @@ pub(crate) fn begin_epoch(db: &DB) -> Result<Description, StoreError> {
     let path = db.path();
     let epoch = getrandom::u64()
         .map_err(|error| StoreError::file(path, io::Error::other(error.to_string())))?;
+
     // The numbers continue. Otherwise the old tally would satisfy the new mark if the whole new
     // epoch were lost.
     let earlier = match read_tally(db) {
@@ -161,6 +164,7 @@ pub(crate) fn begin_epoch(db: &DB) -> Result<Description, StoreError> {
         tally => tally?,
     };
     let batches = earlier.last.saturating_add(1);
+
     let mut batch = WriteBatch::default();
     batch.put(EPOCH_KEY, epoch.to_le_bytes());
     Tally::reset(&mut batch, batches);

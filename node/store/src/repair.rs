@@ -23,6 +23,8 @@ pub(crate) fn repair(data_dir: &Path, damage: &Damage) -> Result<(DB, Descriptio
             needed_mib: ROOM_MIB,
         });
     }
+
+    // The mark makes the next start repeat a repair that a crash has interrupted.
     database::set_mark(&path, REPAIRING)?;
     let (db, outcome) = match salvage(&path)? {
         Some(db) => (db, "has kept what was readable"),
@@ -32,6 +34,7 @@ pub(crate) fn repair(data_dir: &Path, damage: &Damage) -> Result<(DB, Descriptio
         }
     };
     let description = database::begin_epoch(&db)?;
+
     let loss = format!(
         "the store was damaged ({damage}), and {outcome}; tasks, runs, conversations and the \
          spending of tokens may be missing or outdated, so earlier tasks pay no more hosts, and \
@@ -48,11 +51,13 @@ fn salvage(path: &Path) -> Result<Option<DB>, StoreError> {
     if !recovery::has_data(path).map_err(|error| StoreError::recovery(path, error))? {
         return Ok(None);
     }
+
     // RocksDB's repair drops a whole table file for one bad block. This reader keeps that file
     // open.
     let original = database::open_read_only(path)
         .ok()
         .filter(|db| database::verify_checksums(db).is_err());
+
     let repaired = database::options().and_then(|options| DB::repair(&options, path));
     let opened = repaired
         .map_err(|error| StoreError::database(path, error))
@@ -62,6 +67,7 @@ fn salvage(path: &Path) -> Result<Option<DB>, StoreError> {
         Err(StoreError::Damaged { .. }) => return Ok(None),
         Err(error) => return Err(error),
     };
+
     if let Some(original) = original {
         copy_readable(&original, &db).map_err(|error| StoreError::database(path, error))?;
     }

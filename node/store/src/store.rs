@@ -76,6 +76,7 @@ impl Store {
         let path = data_dir.join(DIR);
         let made = DirBuilder::new().recursive(true).mode(0o700).create(&path);
         made.map_err(|error| StoreError::file(&path, error))?;
+
         let (db, description) = match database::verify(&path, Access::Exclusive) {
             Ok(Some((reader, description))) => {
                 drop(reader);
@@ -256,6 +257,7 @@ impl Store {
         // Without the bound, RocksDB would step over all deleted keys that follow the prefix.
         let mut options = ReadOptions::default();
         options.set_iterate_range(rocksdb::PrefixRange(prefix));
+
         self.0.read(|db| {
             let mut entries = db.raw_iterator_opt(options);
             entries.seek(from);
@@ -319,6 +321,7 @@ impl Shared {
         {
             writer.health = self.reopen(writer.batches);
         }
+
         match &writer.health {
             Health::Writable => Ok(writer),
             Health::Failed { error, .. } => Err(StoreError::database(&self.path, error.clone())),

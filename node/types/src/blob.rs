@@ -189,12 +189,14 @@ impl Tree {
         // The files whose path is a prefix of the current one, shortest first. `a.b` sorts between
         // `a` and `a/b`.
         let mut files: Vec<&str> = Vec::new();
+
         for _ in 0..count {
             let (path, entry) = read_entry(&mut rest).ok_or(TreeError::Malformed)?;
             check_path(path)?;
             if path <= previous {
                 return Err(TreeError::Malformed);
             }
+
             while files.last().is_some_and(|file| !path.starts_with(*file)) {
                 files.pop();
             }
@@ -208,9 +210,11 @@ impl Tree {
             {
                 return Err(TreeError::LinkTarget(path.to_owned()));
             }
+
             files.extend((entry != TreeEntry::Directory).then_some(path));
             previous = path;
         }
+
         if !rest.is_empty() {
             check_times(rest, count)?;
         }

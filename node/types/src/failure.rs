@@ -180,6 +180,7 @@ impl Failure {
             Busy | Absent | Unavailable | Declined | Failed | Frozen | Forbidden | Invalid
             | Exited | Blocked | Draining | Preempted | Displaced => self.code,
         };
+
         let printable = self
             .detail
             .chars()

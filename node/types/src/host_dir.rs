@@ -90,6 +90,7 @@ impl HostDir {
         if dirs.len() > DIRS_MAX {
             return Err(HostDirError::TooMany(dirs.len()));
         }
+
         for Self { destination, .. } in dirs.iter().copied() {
             let is_reserved = destination == "~" || Path::new(destination).starts_with("out");
             if is_reserved
@@ -100,6 +101,8 @@ impl HostDir {
                     destination.chars().take(100).collect(),
                 ));
             }
+
+            // The count includes this directory itself.
             if dirs
                 .iter()
                 .filter(|other| Path::new(&other.destination).starts_with(destination))

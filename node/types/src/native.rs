@@ -333,6 +333,7 @@ impl Requirements {
         }
         HostDir::check_all(&Vec::from_iter(&self.data))?;
         self.connectivity.check()?;
+
         let amounts = [
             ("cpus", Some(u64::from(self.resources.cpus))),
             ("memory", self.resources.memory_bytes),
@@ -345,6 +346,7 @@ impl Requirements {
         if self.resources.gpu_memory_bytes.is_some() && self.resources.gpus > 1 {
             return Err(JobError::SharedGpus(self.resources.gpus));
         }
+
         match &self.environment {
             Some(Environment {
                 kind: EnvironmentKind::Image,

@@ -271,12 +271,14 @@ impl OutputIndex {
                 format!("invalid output archive: {error}"),
             )
         };
+
         let length = u32::deserialize_reader(reader)?;
         let mut bytes = Vec::new();
         reader
             .take(u64::from(length).min(INDEX_BYTES_MAX as u64))
             .read_to_end(&mut bytes)?;
         let index: Self = decode(&bytes, INDEX_BYTES_MAX).map_err(|error| invalid(&error))?;
+
         for path in index.paths() {
             check_path(path).map_err(|error| invalid(&error))?;
         }

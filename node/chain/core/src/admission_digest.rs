@@ -44,9 +44,11 @@ pub fn admission_digest(state: &dyn StateRead) -> Result<Hash, StateError> {
             status,
         )));
     }
+
     for (key, node) in records::<NodeRecord>(state, NODES)? {
         parts.push(encode(&(key, node.id, node.account, node.transport_key)));
     }
+
     for (key, mut invitation) in records::<InvitationRecord>(state, INVITATIONS)? {
         if invitation.role == InvitedRole::Temporary {
             invitation.uses_left = invitation.uses_left.min(1);
@@ -55,6 +57,7 @@ pub fn admission_digest(state: &dyn StateRead) -> Result<Hash, StateError> {
             parts.push(encode(&(key, invitation)));
         }
     }
+
     for prefix in [
         NODE_OF_ACCOUNT,
         NODE_OF_TRANSPORT,
@@ -63,6 +66,7 @@ pub fn admission_digest(state: &dyn StateRead) -> Result<Hash, StateError> {
     ] {
         parts.push(encode(&state.scan(prefix, &[], usize::MAX)?));
     }
+
     Ok(Hash::of(&encode(&parts)))
 }
 
@@ -83,6 +87,7 @@ pub fn undo_admission(
     let Some(node) = query::node(offered, id)? else {
         return Ok(());
     };
+
     let account_of_key = KeyPolicy::single(member.account_key).account();
     let accounts = [
         member.account,
@@ -96,6 +101,7 @@ pub fn undo_admission(
     {
         return Ok(());
     }
+
     let id_bytes = id.0.to_be_bytes();
     let own_keys = [
         [MEMBERS, id_bytes.as_slice()].concat(),
@@ -104,6 +110,7 @@ pub fn undo_admission(
         [NODE_OF_TRANSPORT, node.transport_key.as_slice()].concat(),
     ];
     let mut changes: ChangeSet = own_keys.into_iter().map(|key| (key, None)).collect();
+
     for (key, mut invitation) in records::<InvitationRecord>(offered, INVITATIONS)? {
         if invitation.admitted.contains(&id) {
             invitation.admitted.retain(|other| *other != id);
@@ -111,6 +118,7 @@ pub fn undo_admission(
             changes.insert(key, Some(encode(&invitation)));
         }
     }
+
     state.apply(changes);
     Ok(())
 }

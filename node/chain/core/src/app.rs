@@ -105,7 +105,9 @@ impl SharedCore {
                 shared.wake();
             }
         };
+
         let mut messages = core.agree(now, &wake).map_err(failed)?;
+
         // The event loop must not wait for a block that is executing. It is woken afterwards.
         if let Some(decided) = core.replacement()
             && let Some(_turn) = self.executing.try_lock()
@@ -123,6 +125,7 @@ impl SharedCore {
         let state = self.core().state_for_candidate(&block);
         let signatures = Arc::clone(&self.core().signatures);
         let Header { height, time, .. } = block.header;
+
         if let Some(state) = state
             && encode(&block).len() <= MAX_BLOCK_BYTES
             && self.is_timely(None, height, time)
@@ -135,6 +138,7 @@ impl SharedCore {
                 }
             }
         }
+
         drop(turn);
         self.wake();
     }
@@ -150,6 +154,7 @@ impl SharedCore {
                 "the entry is not a block that this version can decode".to_owned(),
             ));
         };
+
         let conduct = self.core().conduct(self.now(), &block, entry.len());
         let applied = self.execute_block(Some(position), block)?;
         // An invalid block costs its proposer nothing, so it must not excuse a delay.
@@ -326,6 +331,7 @@ impl Application for LedgerApp {
                 "the snapshot is not a valid block reference: {error}"
             ))
         })?;
+
         let own = self
             .store
             .block(height)
@@ -334,6 +340,7 @@ impl Application for LedgerApp {
             .store
             .final_tip()
             .map_err(|error| refused(error.to_string()))?;
+
         match own {
             Some(stored) if stored.block.id() == block => Ok(()),
             Some(_) => Err(refused(format!(

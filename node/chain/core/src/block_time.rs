@@ -153,6 +153,7 @@ impl TimeGate {
     ) -> bool {
         let since = self.refusing_since.map_or(now, |since| since.min(now));
         let refusing_ms = now.since_ms(since);
+
         // A follower that has caught up from certificates still needs these entries, which it
         // applies as no-ops.
         let is_decided = height <= self.final_height;
@@ -161,6 +162,8 @@ impl TimeGate {
         if is_decided || !(is_ahead || is_false_rewind(now, self.final_time, time)) {
             return true;
         }
+
+        // Refuse, until more leaders than may be Byzantine have sent about the same time.
         self.refusing_since = Some(since);
         self.refused.extend(leader.map(|leader| (leader, time)));
         let senders = self

@@ -66,6 +66,8 @@ impl<F: SignFile> Validator<F> {
             }
             core.state().clone()
         };
+
+        // Gather what Raft and the mempool show, without holding the core's lock.
         let Leadership {
             term,
             leader,
@@ -81,6 +83,7 @@ impl<F: SignFile> Validator<F> {
         let refused = group.refused_entry();
         let heard = group.heard();
         let leaderless = group.leaderless_voters();
+
         let mut core = self.shared.core();
         core.agreements.leader = leader.map(NodeId);
         let validators = core.tracker.config().validators.len();
@@ -97,6 +100,7 @@ impl<F: SignFile> Validator<F> {
             is_free,
             withheld,
         };
+
         // In a private mesh, a wrong clock costs an election. A suspension would outlast its
         // correction.
         let refused = if core.kind.is_membership_closed() {
@@ -105,6 +109,7 @@ impl<F: SignFile> Validator<F> {
             refused
         };
         let refused = refused.map(|refused| (NodeId(refused.leader), OffenceKind::InvalidEntry));
+
         // Complaints turn what the Raft layer has seen into evidence for other nodes. Once per
         // suspension is enough.
         let mut accused: BTreeMap<NodeId, OffenceKind> =
@@ -114,15 +119,19 @@ impl<F: SignFile> Validator<F> {
                 .complaints
                 .is_upheld(now, *node, SUSPENSION.as_secs() * 1_000)
         });
+
         let watched = overdue.iter().map(SignedTransaction::id);
         let accusation = core.censorship.check(now, view, watched);
         accused.extend(accusation);
+
         // A leader can send heartbeats to too few validators for a suspension, but to enough to
         // block an election. The desertion is timed while its delay grows, and not afterwards.
         let is_deserted = followed.is_some() && unserved.len() >= validators / 2;
         let stays_deserted = core.censorship.stays_deserted(is_deserted);
         let deserted = accusation.filter(|(node, _)| stays_deserted && Some(*node) == followed);
         accused.remove(&self.me);
+
+        // Sign a complaint about each accused validator.
         let disputed = core.tracker.disputed_header();
         let mut check = CensorshipCheck {
             left_out: overdue,
@@ -147,12 +156,15 @@ impl<F: SignFile> Validator<F> {
             core.on_complaint(now, self.me, signed);
             check.complaints.push(signed);
         }
+
         let upheld = core.complaints.take_upheld(now, validators);
         check.suspensions = upheld
             .into_iter()
             .map(|complaints| Evidence::Complaints { complaints })
             .collect();
         drop(core);
+
+        // Suspend the validators that enough others have complained about.
         let was_suspended = group.is_suspended(self.me.0);
         for offence in check
             .suspensions
@@ -166,6 +178,7 @@ impl<F: SignFile> Validator<F> {
             check.steps_down |= offence.member == self.me.0;
             group.suspend(offence.member, offence.kind, term, offence.evidence);
         }
+
         if let Some((node, kind)) = deserted
             && check.suspensions.is_empty()
         {
@@ -177,6 +190,7 @@ impl<F: SignFile> Validator<F> {
                 "a majority of the validators accuses it or has no leader".to_owned(),
             );
         }
+
         suspend_jailed(group, &state).map_err(|error| StorageFailed(error.to_string()))?;
         check.steps_down |= !was_suspended && group.is_suspended(self.me.0);
         Ok(Some(check))
@@ -218,12 +232,14 @@ fn withheld_height(
             .filter(|node| unserved.contains(*node))
             .count(),
     };
+
     // Any leader can bring the running validators into the agreement, whichever block it has
     // inherited.
     if let Some((height, absent)) = core.absent_validators() {
         return (absent.contains(&leader) || without(&absent).show_starvation(true))
             .then_some(height);
     }
+
     core.tracker.withheld_by(leader).or_else(|| {
         let (header, missing) = core
             .tracker
@@ -292,6 +308,7 @@ fn suspend_jailed<RT: AsyncRuntime>(
         let Some(jail) = query::jail(state, &seat.account)? else {
             continue;
         };
+
         if let Some(remaining) = jail_suspension(block_time, jail.until)
             && !group.is_suspended(member)
         {

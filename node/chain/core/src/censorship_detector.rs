@@ -159,17 +159,20 @@ impl CensorshipDetector {
             block.vote_delay_ms,
             OffenceKind::InvalidEntry,
         );
+
         // An earlier leader's block is not evidence against the current leader. It only shows that
         // this validator is still applying older log entries.
         let is_by_leader = Some(block.proposer) == self.tenure.leader;
         self.saw_room |= is_by_leader && block.had_room;
         self.saw_none |= !(is_by_leader && block.had_room);
+
         if is_by_leader {
             let is_stale = block.age_ms > BLOCK_AGE_MAX_MS;
             let streak = self.tenure.stale_streak;
             let has_gained = streak
                 .is_some_and(|(_, first_ms)| first_ms.saturating_sub(block.age_ms) >= CATCH_UP_MS);
             self.is_catching_up |= is_stale && has_gained;
+
             let streak = match streak {
                 _ if !is_stale => None,
                 Some(streak) if !has_gained => Some(streak),
@@ -215,11 +218,14 @@ impl CensorshipDetector {
         }
         let is_heard = std::mem::replace(&mut self.heard, view.heard) != view.heard;
         let has_advanced = std::mem::replace(&mut self.height, view.height) != view.height;
+
         // If the leader produced no block, assume that it had capacity. It should have produced a
         // block for the pending transactions.
         let had_room = self.saw_room || !self.saw_none;
         self.saw_room = false;
         self.saw_none = false;
+
+        // Count only the time for which this validator was up to date and heard from the leader.
         let is_current = !std::mem::take(&mut self.is_catching_up) && passed_ms < LATE_MS;
         if is_current && is_same_leader {
             self.tenure.silent_ms =
@@ -231,6 +237,7 @@ impl CensorshipDetector {
             0
         };
         let counted_ms = if had_room && view.is_free { led_ms } else { 0 };
+
         let tenure = &mut self.tenure;
         tenure.withheld = match tenure.withheld {
             Some((height, waited_ms)) if view.withheld == Some(height) => {
@@ -238,21 +245,21 @@ impl CensorshipDetector {
             }
             _ => view.withheld.map(|height| (height, 0)),
         };
+
         let before = std::mem::take(&mut tenure.waited_ms);
-        let waited = |id| {
-            (
-                id,
-                before
-                    .get(&id)
-                    .map_or(0, |waited_ms| waited_ms + counted_ms),
-            )
-        };
-        tenure.waited_ms = fit.into_iter().take(WATCHED_MAX).map(waited).collect();
+        for id in fit.into_iter().take(WATCHED_MAX) {
+            let waited_ms = before
+                .get(&id)
+                .map_or(0, |waited_ms| waited_ms + counted_ms);
+            tenure.waited_ms.insert(id, waited_ms);
+        }
+
         tenure.since_block_ms = if has_advanced {
             0
         } else {
             tenure.since_block_ms + counted_ms
         };
+
         self.accusation()
     }
 

@@ -242,6 +242,7 @@ impl<P: Copy + Ord> ChunkPlan<P> {
             .values_mut()
             .map(|source| source.note_late(now))
             .sum();
+
         let on_time: BTreeSet<usize> = self.on_time().map(|(chunk, _)| chunk).collect();
         let asked: BTreeSet<usize> = self
             .sources
@@ -250,6 +251,7 @@ impl<P: Copy + Ord> ChunkPlan<P> {
             .collect();
         let mut room = IN_FLIGHT_MAX.saturating_sub(self.on_time().count());
         let mut asks = Vec::new();
+
         // A request to a slow source delays its chunk for a long time, so use slow sources only if
         // no other source exists.
         let only_slow = self.sources.values().all(Source::is_slow);
@@ -260,6 +262,7 @@ impl<P: Copy + Ord> ChunkPlan<P> {
         } else {
             &on_time
         };
+
         for &chunk in self.missing.difference(skipped) {
             if room == 0 {
                 break;
@@ -269,6 +272,7 @@ impl<P: Copy + Ord> ChunkPlan<P> {
                     && !source.requests.contains_key(&chunk)
                     && (only_slow || !source.is_slow())
             });
+
             // Retry a late chunk on a source that has delivered on time. Spread first attempts over
             // all sources.
             let is_late = asked.contains(&chunk);
@@ -286,6 +290,7 @@ impl<P: Copy + Ord> ChunkPlan<P> {
             let Some((&peer, source)) = able.min_by_key(|(_, source)| rank(source)) else {
                 continue;
             };
+
             source.requests.insert(
                 chunk,
                 Request {
@@ -329,6 +334,7 @@ impl<P: Copy + Ord> ChunkPlan<P> {
             | ChunkOutcome::Busy
             | ChunkOutcome::Failed => {}
         }
+
         let Some(source) = self.sources.get_mut(&peer) else {
             return;
         };

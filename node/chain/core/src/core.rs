@@ -218,6 +218,7 @@ impl Core {
                 is_voting
                     && matches!(action, ChainAction::SignAndSendVote { vote } if vote.height > tip)
             };
+
             // Queue the held votes first, because votes must be recorded in height order.
             let due = std::mem::take(&mut self.held).into_iter().filter(is_due);
             self.actions = due.chain(std::mem::take(&mut self.actions)).collect();
@@ -354,6 +355,7 @@ impl Core {
         // A leader can send a good header with a bad body. A certificate for that header is then no
         // reason to halt.
         let is_altered = executed.is_err() && !self.tracker.is_intact(&block);
+
         let refusal = match executed {
             Ok(execution) => match self.accept(now, position, signed, block, execution) {
                 Ok(()) => {
@@ -368,6 +370,7 @@ impl Core {
             Err(BlockError::Broken(breach)) => return self.halt(now, height, &breach),
             Err(error) => error.to_string(),
         };
+
         let index = self.applied.index;
         self.push(|tracker| tracker.on_noop(now, index, (!is_altered).then_some(signed)));
         tracing::debug!(reason = %refusal, "block refused");
@@ -392,6 +395,7 @@ impl Core {
         };
         let report = HaltReport::invariant_violated(height, &breach.to_string(), &at);
         let sentence = report.sentence.clone();
+
         // Log entries are still applied after a halt and may fail too. Keep only the first report.
         if self.tracker.halted().is_none() {
             self.tracker.resume_halt(report.clone());
@@ -495,6 +499,7 @@ impl Core {
                 "block {height} is final but was not executed on this node"
             )));
         };
+
         let StoredParts {
             outcomes,
             due,
@@ -516,12 +521,14 @@ impl Core {
             transactions: &transactions,
             position: lowest.position,
         };
+
         let write = if self.mistake == Some(Mistake::TornCommit) {
             LedgerStore::commit_torn
         } else {
             LedgerStore::commit
         };
         write(self.overlay.base(), &block).map_err(|error| StorageFailed(error.to_string()))?;
+
         self.overlay.pop_lowest();
         self.has_ended =
             ends_epoch(&lowest.changes) || (self.is_outdated && self.executed.is_empty());

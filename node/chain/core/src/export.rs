@@ -55,6 +55,7 @@ impl LedgerStore {
         if last == Height(0) {
             return Err(ExportError::NothingFinal);
         }
+
         let stored = self.block(last)?.ok_or(ExportError::NoProof(last))?;
         // Compare the round too. A chain restart with an unchanged validator set has a new round
         // but the same state root.
@@ -62,6 +63,7 @@ impl LedgerStore {
         {
             return Err(ExportError::JustRestarted(last));
         }
+
         let header = stored.block.header;
         let commitment = stored.commitment;
         let certificate = stored.certificate;
@@ -78,6 +80,7 @@ impl LedgerStore {
             certificate,
             validator_set_changes,
         };
+
         each(head.text()?);
         export(self, each)?;
         Ok(last)

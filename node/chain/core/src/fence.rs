@@ -91,6 +91,7 @@ impl FenceWatch {
             .highest_seen
             .max(survey.member_height)
             .max(survey.guest_height);
+
         if survey.is_only_validator {
             let has_witness = self.fence != Fence::Members || survey.member_height.is_some();
             let has_heard_all =
@@ -99,6 +100,7 @@ impl FenceWatch {
                 self.highest_seen <= Some(height) && (self.fence == Fence::Votes || has_heard_all);
             return has_all_blocks.then_some(FenceExit::NewRound { height });
         }
+
         // Keep the old key while the chain is stalled, because a recovery on this node would need
         // it.
         let is_caught_up = survey.member_height.is_some_and(|theirs| theirs <= height);

@@ -87,6 +87,7 @@ impl ForkChoice<'_> {
                 ForkVerdict::NoFork
             };
         };
+
         if let Some(invited) = self.invitation() {
             match peer.branch.prefix_with_id(invited.branch) {
                 Some(inviters) if inviters.0.len() > shared => {
@@ -96,12 +97,14 @@ impl ForkChoice<'_> {
                 None => return ForkVerdict::Unauthorised,
             }
         }
+
         if self.rejected.contains(&next.recovery) {
             return ForkVerdict::Stay;
         }
         if !self.is_authorised(peer, next) {
             return ForkVerdict::Unauthorised;
         }
+
         let keeps_own_blocks = own_next.is_none()
             && peer.extends_own_chain
             && (!self.is_halted || peer.branch.keeps(self.tip.round, self.tip.block))
@@ -111,6 +114,7 @@ impl ForkChoice<'_> {
         if !keeps_own_blocks || self.is_disputed(peer, shared, next) {
             return ForkVerdict::Stop(next.recovery);
         }
+
         // A node that was away for long may have missed several recoveries.
         let missed = peer
             .branch
@@ -154,6 +158,7 @@ impl ForkChoice<'_> {
             status.height > self.tip.height
                 && signer.is_some_and(|signer| !status.operators.contains(&signer))
         };
+
         let mut others = self
             .members
             .iter()

@@ -100,10 +100,12 @@ impl HubPoller {
             }
             PollOutcome::Busy | PollOutcome::Failed => false,
         };
+
         if is_served {
             self.failures = 0;
             return None;
         }
+
         if let Some(earlier) = self.failures.checked_sub(IMMEDIATE_RETRIES) {
             self.retry_at = now.plus_ms(RETRY_BACKOFF.delay_ms(earlier));
         }
@@ -130,6 +132,7 @@ impl HubPoller {
         {
             return None;
         }
+
         self.deferred_at = None;
         let others = hubs.get(1..)?;
         let hub = *others.get(self.turn.checked_rem(others.len())?)?;

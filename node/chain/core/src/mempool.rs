@@ -139,6 +139,8 @@ impl Mempool {
         if account.scope().is_some() && !self.contains(&id) {
             self.make_room_for_command(&account, nonce);
         }
+
+        // A repeated transaction is no error, but a different one cannot replace it.
         let own = self.accounts.get(&account);
         if let Some(waiting) = own.and_then(|own| own.waiting().get(&nonce)) {
             return if waiting.id == id {
@@ -147,6 +149,7 @@ impl Mempool {
                 Err(MempoolError::NonceTaken { nonce })
             };
         }
+
         let assessment = Assessment {
             urgency: self.granted_urgency(assessment),
             ..*assessment
@@ -160,6 +163,7 @@ impl Mempool {
             bytes,
             urgency,
         } = assessment;
+
         // Divide the payer's balance among all its pending transactions, so that it cannot bid the
         // same funds twice.
         let wanted = self
@@ -178,6 +182,7 @@ impl Mempool {
             None => AccountQueue::new(&account, next_nonce).priority(nonce, urgency, bid_uftns),
         };
         self.make_room(&account, priority, bytes)?;
+
         self.accounts
             .entry(account)
             .or_insert_with(|| AccountQueue::new(&account, next_nonce));
@@ -188,6 +193,7 @@ impl Mempool {
             .insert((signed.tx.valid_until, account, nonce));
         let alike = self.urgencies.entry(urgency).or_default();
         *alike = alike.saturating_add(1);
+
         let was_next = nonce == next_nonce;
         let waiting = Waiting {
             id,
@@ -207,6 +213,8 @@ impl Mempool {
                 .or_default()
                 .add(&waiting);
         }
+
+        // Dropping the transactions whose nonces the ledger has passed also updates the indexes.
         self.change(&account, |own| {
             let passed = own.advance(next_nonce);
             own.insert(nonce, waiting);
@@ -282,6 +290,7 @@ impl Mempool {
             bytes,
             urgency,
         } = *assessment;
+
         let valid_ms = signed.tx.valid_until.0.saturating_sub(now.0);
         let (valid_max_ms, account_max) = match urgency {
             Urgency::None => (VALIDITY_MAX_MS, ACCOUNT_TRANSACTIONS_MAX),
@@ -297,6 +306,7 @@ impl Mempool {
                 hours: valid_ms.div_ceil(3_600_000),
             });
         }
+
         // Followers accuse a leader that leaves out an account's next transaction. Transactions
         // that cannot be included yet must therefore not use up its share or its funds. A payer
         // holds at most twice its limits this way.
@@ -329,10 +339,12 @@ impl Mempool {
         if is_full {
             return Err(MempoolError::AccountFull { waiting });
         }
+
         let nonce = signed.tx.nonce;
         if urgency != Urgency::Order && nonce >= next.saturating_add(account_max as u64) {
             return Err(MempoolError::NonceTooFar { nonce, next });
         }
+
         let fees = Uftns(fees.0.saturating_add(fee.0));
         if urgency < Urgency::Order && fees > balance {
             return Err(MempoolError::Unaffordable {
@@ -353,8 +365,9 @@ impl Mempool {
     ) -> Result<(), MempoolError> {
         let mut count = self.ids.len();
         let mut total = self.bytes.saturating_add(bytes);
-        let is_full =
-            |count: usize, total: usize| count >= POOL_TRANSACTIONS_MAX || total > POOL_BYTES_MAX;
+
+        // Choose all victims first, so that nothing is evicted in vain. Each account loses its
+        // highest nonces first, which leaves no gap.
         let mut evicted = Vec::new();
         for (least, other) in &self.by_priority {
             if !is_full(count, total) || *least >= priority {
@@ -380,6 +393,7 @@ impl Mempool {
         if is_full(count, total) {
             return Err(MempoolError::Full);
         }
+
         self.evicted = self.evicted.saturating_add(evicted.len() as u64);
         for (other, nonce) in &evicted {
             let _span = self.span_of(other, *nonce).entered();
@@ -433,10 +447,12 @@ impl Mempool {
             .values()
             .filter(|account| account.scope().is_none())
             .filter_map(|account| Some((account, self.accounts.get(account)?)));
+
         // Read the state only for accounts that have an old transaction.
         let old =
             accounts.filter(|(_, own)| own.waiting().values().next().filter(is_old).is_some());
         let next = old.filter_map(|(account, own)| own.waiting().get(&next_nonce(account)));
+
         commands
             .into_iter()
             .filter(is_old)
@@ -592,6 +608,7 @@ impl Mempool {
         let turns = from
             .into_iter()
             .flat_map(|from| self.turns.range(from..).chain(self.turns.range(..from)));
+
         for (turn, account) in turns {
             let own = self
                 .accounts
@@ -604,12 +621,14 @@ impl Mempool {
             let mut group: Vec<SignedTransaction> =
                 old.map(|waiting| waiting.signed.clone()).collect();
             group.extend(self.blocked_exempt(&group));
+
             if !chosen.is_empty() && chosen.len().saturating_add(group.len()) > limit {
                 self.resent_to = Some(*turn);
                 break;
             }
             chosen.extend(group);
         }
+
         chosen.truncate(limit);
         chosen
     }
@@ -685,9 +704,12 @@ impl Mempool {
         let Some(own) = self.accounts.get_mut(account) else {
             return;
         };
+
         let before = own.last_priority();
         let gone = change(own);
         let after = own.last_priority();
+
+        // Keep the account at its new place in the eviction order, or drop it if it is empty.
         if let Some(priority) = before
             && before != after
         {
@@ -701,6 +723,7 @@ impl Mempool {
             }
             self.accounts.remove(account);
         }
+
         for waiting in &gone {
             self.urgencies
                 .entry(waiting.urgency)
@@ -718,6 +741,12 @@ impl Mempool {
             }
         }
     }
+}
+
+/// Returns whether a pool with `count` transactions has no place for another, or `bytes` exceed its
+/// size limit.
+fn is_full(count: usize, bytes: usize) -> bool {
+    count >= POOL_TRANSACTIONS_MAX || bytes > POOL_BYTES_MAX
 }
 
 #[cfg(test)]

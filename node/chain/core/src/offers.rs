@@ -136,6 +136,7 @@ impl<P: Copy + Ord> Offers<P> {
             .values()
             .filter(|one| matches!(one.answer, Answer::Waiting | Answer::Offer { .. }));
         let mut room = SOURCES_MAX.saturating_sub(occupied.count());
+
         let mut chosen = Vec::new();
         for peer in connected {
             if room == 0 {
@@ -213,6 +214,7 @@ impl<P: Copy + Ord> Offers<P> {
         {
             return false;
         }
+
         let sequence = self
             .asked
             .values()
@@ -314,6 +316,7 @@ impl<P: Copy + Ord> Offers<P> {
                 NextStep::Wait
             };
         }
+
         let is_near = self
             .asked
             .values()
@@ -373,7 +376,10 @@ impl<P: Copy + Ord> Offers<P> {
         let mut candidates = self.recent();
         let limit = chunks_max(&candidates);
         candidates.retain(|(.., offer)| offer.chunks() <= limit);
+
         let contents: BTreeSet<Hash> = candidates.iter().map(|(_, content, _)| *content).collect();
+
+        // Prefer the snapshot with the most sources. The seed breaks ties.
         let worth = |content: &Hash| {
             let sources = candidates
                 .iter()
@@ -387,6 +393,7 @@ impl<P: Copy + Ord> Offers<P> {
             )
         };
         let best = contents.into_iter().max_by_key(worth)?;
+
         Some((
             best,
             candidates

@@ -85,6 +85,7 @@ impl ValidatorSetProof {
                 .pass(handover)
                 .map_err(|source| AuthorityError::ValidatorSetChange { number, source })?;
         }
+
         let Some(certificate) = &self.certificate else {
             return Ok(authority);
         };
@@ -232,6 +233,7 @@ impl RecoveryFollower {
         let Some(terms) = change.restart_terms() else {
             return false;
         };
+
         let header = &block.header;
         let result = BlockResult::of(certificate);
         (result.height, result.block) == (header.height, block.id())

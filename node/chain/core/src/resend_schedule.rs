@@ -105,6 +105,7 @@ impl<K: Copy + Ord, H: Copy + Eq> ResendSchedule<K, H> {
                 };
             }
         }
+
         let mut chosen = Vec::new();
         for (key, pending) in self
             .pending

@@ -225,11 +225,13 @@ impl Restart {
         let Some(base) = finals.max_by_key(|certificate| certificate.height).cloned() else {
             return Err(RestartRefused::TooFewStatements { found: 0, needed });
         };
+
         let changes = u32::from(validators != *old);
         let epoch = Epoch(at.0.0.saturating_add(changes));
         let round = Round(at.1.0.saturating_add(1));
         let kept = tail::kept(&statements, &base, old.len(), old.quorum());
         let retained = results(&kept.map_err(|height| RestartRefused::Divided { height })?);
+
         Ok(Self {
             context,
             base,
@@ -347,6 +349,7 @@ impl SignedRestart {
             .verify(node.certifiers, node.context)
             .map_err(|_| RestartRefused::BadCertificate { height })?;
         self.check_sequence(node)?;
+
         let kept = self.kept(node)?;
         if results(&kept) != order.retained {
             let base = height;
@@ -357,6 +360,7 @@ impl SignedRestart {
                 kept: kept.len(),
             });
         }
+
         check_times(node, &kept)?;
         self.check_base(node, &kept)?;
         let mut blocks = order.lacking((node.tip.height, node.tip.block))?;
@@ -370,6 +374,7 @@ impl SignedRestart {
         if needs_new_chain(node.halted) {
             return Ok(Vec::new());
         }
+
         let in_place = |one: &&SignedStatement| {
             let said = &one.statement;
             (said.context, said.epoch, said.round) == (*node.context, node.at.0, node.at.1)
@@ -388,6 +393,7 @@ impl SignedRestart {
         if found < needed || found < self.command.statements.len() {
             return Err(RestartRefused::TooFewStatements { found, needed });
         }
+
         let base = self.command.base.height;
         let finals = self
             .command
@@ -397,6 +403,7 @@ impl SignedRestart {
         if let Some(known) = finals.max().filter(|known| *known > base) {
             return Err(RestartRefused::NotHighest { base, known });
         }
+
         let voters = node.validators.len();
         let quorum = node.validators.quorum();
         let kept = tail::kept(&self.command.statements, &self.command.base, voters, quorum);
@@ -443,6 +450,7 @@ impl SignedRestart {
             .iter()
             .find(|(block, _)| block.header.height == own)
             .map(|(block, _)| block.id());
+
         if base < own && !forked && here != Some(node.tip.block) {
             return Err(RestartRefused::RevertsFinalBlock { base, own });
         }
@@ -465,12 +473,14 @@ impl SignedRestart {
         if needed != renamed || (order.new_chain.is_some() && !renamed) {
             return Err(RestartRefused::ChainName { needed });
         }
+
         if order.validators.is_empty() || !order.validators.is_well_formed() {
             return Err(RestartRefused::Validators);
         }
         if let Some(added) = order.validators.added_since(node.validators) {
             return Err(RestartRefused::NewValidator(added));
         }
+
         let (epoch, round) = node.at;
         let changes = u32::from(order.validators != *node.validators);
         let expected_epoch = Epoch(epoch.0.saturating_add(changes));

@@ -64,6 +64,7 @@ impl SignatureOracle for SignatureCache {
         let unknown: Vec<usize> = (0..items.len())
             .filter(|index| !names.get(*index).is_some_and(|n| self.knows(n)))
             .collect();
+
         let fresh: Vec<_> = unknown
             .iter()
             .filter_map(|index| items.get(*index).copied())
@@ -71,6 +72,7 @@ impl SignatureOracle for SignatureCache {
         if let Some(bad) = self.keys.first_invalid(&fresh) {
             return unknown.get(bad).copied();
         }
+
         self.remember(
             unknown
                 .iter()

@@ -106,9 +106,11 @@ impl LedgerStore {
             show(None);
             return Ok(());
         };
+
         // Use the validator set of the block's own epoch: after the last block of an epoch, the
         // state already contains the next set.
         let validators = query::validators_of(self, stored.block.header.epoch)?.unwrap_or_default();
+
         let mut reading = Some(reading);
         let mut once = Some((stored, validators, show));
         let mut outcome = Ok(());
@@ -141,6 +143,7 @@ impl LedgerStore {
         let commitment = manifest.commitment;
         let certificate = manifest.certificate.clone();
         let is_last_of_epoch = header.next_validators_hash != manifest.validators.hash();
+
         let restored = restore(pairs, &header)?;
         let roots = Commitment {
             state_root: restored.state_root,
@@ -160,6 +163,7 @@ impl LedgerStore {
 
         // Store the validator-set changes first, because proofs for the new state need them.
         self.store_set_changes(set_changes)?;
+
         // No further block may come, and a recovery must prove the state that it starts from.
         self.store_snapshot_proof(&certificate, commitment)?;
         // This node never executes the snapshot's block, so it must store that block's
@@ -171,6 +175,7 @@ impl LedgerStore {
                 validators,
             })])?;
         }
+
         // A validator that stays in its Raft group continues its log, in which the skipped blocks
         // are no-ops.
         let position = match self.final_position()? {
@@ -180,6 +185,7 @@ impl LedgerStore {
             }
             _ => None,
         };
+
         self.replace_state_at(&restored.changes, Some(&tip), position)?;
         Ok(tip)
     }

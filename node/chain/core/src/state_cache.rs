@@ -127,12 +127,15 @@ impl StateCache {
         if missing.is_empty() {
             return Ok(());
         }
+
         let values = read(&missing)?;
         for (place, value) in places.iter().zip(&values) {
             if let Some(value) = value.as_deref() {
                 see(*place, value);
             }
         }
+
+        // After a write in between, the values that were read may be stale.
         let mut records = self.records.lock();
         if records.writes == writes {
             for (key, value) in missing.iter().zip(values) {

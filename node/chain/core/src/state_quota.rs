@@ -71,6 +71,7 @@ impl Claim {
                 .iter()
                 .all(|member| member.account != account || member.is_temporary),
         };
+
         let open = query::unsettled_proposals(state, None, usize::MAX)?;
         let open_proposals = open
             .iter()
@@ -81,6 +82,7 @@ impl Claim {
             .map(|member| member.account)
             .filter(|account| is_own(*account))
             .collect();
+
         self.open_proposals = open_proposals;
         self.proposers = proposers;
         Ok(())
@@ -127,12 +129,14 @@ impl StateQuota {
                 mib_max: self.share_bytes_max >> 20,
             });
         }
+
         if claim.open_proposals >= OPEN_PROPOSALS_MAX {
             return Err(MempoolError::TooManyProposals {
                 share,
                 open: claim.open_proposals,
             });
         }
+
         let waiting: usize = claim
             .proposers
             .iter()

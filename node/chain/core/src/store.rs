@@ -189,6 +189,7 @@ impl LedgerStore {
                 batch.delete(Table::Misc, POSITION_KEY.to_vec());
             }
         }
+
         let _writing = self.commit.write();
         self.undo
             .without_readers(|| self.cache.replace(changes, || self.kv.write(&batch)))
@@ -256,6 +257,7 @@ impl LedgerStore {
             &mut batch,
             &FinalTip::of(&block.stored.block.header, &block.stored.certificate),
         );
+
         if ends_epoch(block.changes) {
             // The next epoch has its own Raft group, whose log starts with the next block.
             batch.delete(Table::Misc, POSITION_KEY.to_vec());
@@ -265,6 +267,8 @@ impl LedgerStore {
         } else if let Some(position) = block.position {
             put_position(&mut batch, position);
         }
+
+        // Readers keep seeing the previous values until the write has completed.
         let _writing = self.commit.write();
         let previous = self.values_before(block.changes)?;
         self.undo.set(Some(Arc::new(previous)));
@@ -310,6 +314,7 @@ impl LedgerStore {
         let certificate = &block.stored.certificate;
         let next = next_validators(block.changes)
             .map_err(|error| corrupt("the next validator set", &error))?;
+
         let unread = |error: StateError| StoreError::Corrupt {
             reason: error.to_string(),
         };
@@ -317,17 +322,17 @@ impl LedgerStore {
             .map_err(unread)?
             .unwrap_or_default();
         let is_certified = certificate.signatures.len() >= before.quorum();
-        let write_set_change = |validators| {
+        if !is_certified {
+            return Ok(None);
+        }
+
+        Ok(next.map(|validators| {
             ValidatorSetChange::Voted(VotedSetChange {
                 header,
                 certificate: certificate.clone(),
                 validators,
             })
-        };
-        if !is_certified {
-            return Ok(None);
-        }
-        Ok(next.map(write_set_change))
+        }))
     }
 
     /// Returns a guard that blocks commits, so that several reads see the same height.
@@ -567,6 +572,7 @@ fn put_position(batch: &mut WriteBatch, position: LogPosition) {
 fn put_block(batch: &mut WriteBatch, stored: &StoredBlock, transactions: &[TxId]) {
     let height = stored.block.header.height;
     batch.put(Table::Blocks, block_key(height), encode(stored));
+
     let mut entries = Vec::new();
     for (index, (id, signed)) in transactions
         .iter()
@@ -580,6 +586,7 @@ fn put_block(batch: &mut WriteBatch, stored: &StoredBlock, transactions: &[TxId]
     for step in [Step::START, Step::END] {
         entries.extend(index_entries(height, step, None, stored.movements_at(step)));
     }
+
     // RocksDB inserts sorted keys faster, because it can place each key after the previous one
     // without a search.
     entries.sort_unstable();

@@ -224,6 +224,7 @@ impl<F: SignFile> Validator<F> {
         if core.is_read_only() {
             return Ok(Proposal::Wait { until: None });
         }
+
         let timing = Timing {
             next_due: next_due(core.state()).map_err(failed)?,
             min_interval_ms: query::parameter(core.state(), Parameter::MinBlockIntervalMs)
@@ -231,6 +232,7 @@ impl<F: SignFile> Validator<F> {
         };
         let may_sign = self.led_term == Some((term, true)) && core.tracker.is_voting();
         let pause = |until| Ok(Proposal::Wait { until });
+
         // Decide whether to propose in two steps. First use the mempool size, which is cheap but
         // may include transactions in non-final blocks. Then use the actual candidates.
         let pooled = pool.lock().len();
@@ -251,6 +253,8 @@ impl<F: SignFile> Validator<F> {
                 return Ok(Proposal::StepDown { to });
             }
         }
+
+        // Take the candidates from the mempool, and decide again with their real number.
         let is_frozen = query::freeze(core.state(), &Scope::Global)
             .map_err(failed)?
             .is_some();
@@ -268,6 +272,8 @@ impl<F: SignFile> Validator<F> {
             // Not expected: the first decision was made under the same lock.
             Decision::StepDown => return pause(None),
         };
+
+        // Selection executes the candidates, so it runs without the core's lock.
         let state = core.state().clone();
         let tip = core.tip_header();
         drop(core);
@@ -277,12 +283,14 @@ impl<F: SignFile> Validator<F> {
             .work(|| select(&state, time, candidates, signatures))
             .map_err(failed)?;
         drop_unincludable(&chosen, pool);
+
         let mut core = self.shared.core();
         if core.tip_header() != tip {
             // The tip changed during selection, so a block on the old tip would be a no-op.
             return pause(Some(now));
         }
         log_left_out(tip.0.next(), &chosen);
+
         // Premature transactions would otherwise cause one empty block after another.
         let must_all_wait =
             chosen.included.is_empty() && chosen.refused.iter().all(|(_, why)| why.is_premature());
@@ -292,6 +300,7 @@ impl<F: SignFile> Validator<F> {
         {
             return pause(until);
         }
+
         let block = self
             .build(core.state(), chosen, term, time)
             .map_err(failed)?;
@@ -376,6 +385,7 @@ fn log_left_out(height: Height, chosen: &Selection) {
             "block is full; other transactions wait for the next one"
         );
     }
+
     for signed in &chosen.left {
         let _span = debug_span!("transaction", id = %signed.id()).entered();
         debug!(
@@ -385,6 +395,7 @@ fn log_left_out(height: Height, chosen: &Selection) {
             "transaction waits: the block is full"
         );
     }
+
     for (signed, reason) in chosen
         .refused
         .iter()

@@ -65,6 +65,7 @@ pub async fn run_watchdog<RT: AsyncRuntime>(
         if now().since_ms(last) >= BACKOFF_RESET_MS {
             transfers = 0;
         }
+
         let steps_down = stalled_ms >= STALL_TIMEOUT.delay_ms(transfers) && group.is_leader();
         if steps_down {
             transfers = transfers.saturating_add(1);
@@ -72,6 +73,7 @@ pub async fn run_watchdog<RT: AsyncRuntime>(
             tracing::warn!(group = %group.id(), "validator stalled, possibly on disk I/O; transferring leadership");
             group.step_down(STEP_DOWN_MAX).await;
         }
+
         RaftConfig::<RT>::sleep(if steps_down {
             ASK_AGAIN
         } else {

@@ -90,6 +90,7 @@ pub(crate) async fn keep_current(ledger: &LedgerHandle, dir: &Path) {
             shared_tick::sleep(NEED_CHECK_INTERVAL).await;
             continue;
         }
+
         let height = finals.borrow_and_update().height;
         match tokio::task::block_in_place(|| renew(ledger.reader().store(), dir, copied, height)) {
             Ok(Some(bytes)) => {

@@ -34,6 +34,7 @@ pub(super) fn verify(kv: &Arc<dyn KvStore>) -> Result<Option<Height>, StoreError
             from = [last.as_slice(), &[0]].concat();
         }
     }
+
     // The rows are readable, so any further error is in their content.
     let corrupt = |error: StateError| StoreError::Corrupt {
         reason: error.to_string(),
@@ -42,6 +43,7 @@ pub(super) fn verify(kv: &Arc<dyn KvStore>) -> Result<Option<Height>, StoreError
     if !query::is_initialized(&store).map_err(corrupt)? {
         return Ok(None);
     }
+
     store.prepare().map_err(corrupt)?;
     let height = query::tip(&store).map_err(corrupt)?.height;
     if store.final_tip()?.map_or(Height(0), |tip| tip.height) != height {
@@ -94,6 +96,7 @@ pub(super) fn needed_fence(
     let Some(log) = intact else {
         return Ok(Some(Fence::Votes));
     };
+
     let epoch = query::epoch(&store)?;
     let tip = query::tip(&store)?;
     let last = log.last(Phase::First);
@@ -104,6 +107,7 @@ pub(super) fn needed_fence(
     {
         return Ok(Some(Fence::Blocks));
     }
+
     // One of three validators may vote for a block before it has synced it, and gets it again from
     // the leader.
     let is_alone = query::validator_set(&store)?.len() == 1;
@@ -113,6 +117,7 @@ pub(super) fn needed_fence(
     let Some(vote) = in_round.filter(|vote| is_alone && is_for_block(vote.height)) else {
         return Ok(None);
     };
+
     let raft_log = RaftLog::open(
         Arc::clone(kv),
         GroupId::global(epoch.0, tip.round.0),

@@ -92,6 +92,7 @@ fn open_or_rebuild(
         Err(StoreError::Corrupt { reason }) => reason,
         opened => return Ok(opened?),
     };
+
     let rebuilt = data.db().with_extension("new");
     // A node's own copy is seconds old, but a backup may have any age.
     let knows_members = data.has_run() || data.path().join(ONLY_MEMBER_MARKER).try_exists()?;
@@ -117,6 +118,7 @@ fn open_or_rebuild(
         }
         height => height?,
     };
+
     // A restored node has never had a database.
     if data.has_run() {
         tracing::error!(%reason, "the database is damaged; moving it to db.damaged");
@@ -131,6 +133,7 @@ fn open_or_rebuild(
     } else {
         fs::remove_dir_all(data.db())?;
     }
+
     fs::rename(rebuilt, data.db())?;
     File::open(data.path())?.sync_all()?;
     Ok(open_rocks(&data.db(), memory)?)

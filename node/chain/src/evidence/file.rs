@@ -38,14 +38,14 @@ pub(crate) fn read(path: &Path) -> io::Result<Vec<(TimeMs, Evidence)>> {
         Err(error) => return Err(error),
     };
     let saved: Vec<Saved> = serde_json::from_slice(&bytes)?;
-    let piece = |saved: Saved| {
-        let decoded = hex::decode(&saved.evidence_hex)
-            .ok()
-            .and_then(|bytes| Evidence::decode(&bytes).ok());
-        if decoded.is_none() {
-            tracing::warn!(path = %path.display(), "skipping undecodable evidence entry");
+
+    let mut pieces = Vec::new();
+    for entry in saved {
+        let bytes = hex::decode(&entry.evidence_hex).ok();
+        match bytes.and_then(|bytes| Evidence::decode(&bytes).ok()) {
+            Some(evidence) => pieces.push((entry.seen_at, evidence)),
+            None => tracing::warn!(path = %path.display(), "skipping undecodable evidence entry"),
         }
-        Some((saved.seen_at, decoded?))
-    };
-    Ok(saved.into_iter().filter_map(piece).collect())
+    }
+    Ok(pieces)
 }

@@ -50,11 +50,13 @@ impl EvidenceStore {
                 Refusal::False
             }
         });
+
         let checked = decoded.and_then(|evidence| {
             let is_wanted = self.entries().wants(&evidence);
             if !is_wanted {
                 return Err(Refusal::Unchecked);
             }
+
             // Gossipsub drops later copies, so evidence is checked even over the rate limit. That
             // takes milliseconds, so the sender is then blamed if the check was in vain.
             let is_over = self
@@ -70,6 +72,7 @@ impl EvidenceStore {
             }
             is_new
         });
+
         match checked {
             Ok(true) => ValidationResult::Accept,
             Ok(false) | Err(Refusal::Useless | Refusal::Unchecked) => ValidationResult::Ignore,
@@ -101,6 +104,7 @@ impl EvidenceStore {
         if !record.accepts_evidence(now, window_ms) {
             return Err(Refusal::Unchecked);
         }
+
         evidence
             .verify(&record.validators, &self.0.reader.context())
             .map_err(|_| Refusal::False)?;

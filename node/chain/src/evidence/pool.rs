@@ -105,6 +105,8 @@ impl EvidencePool {
             if self.knows(&place, &evidence) {
                 continue;
             }
+
+            // New complaints about a validator replace the earlier ones.
             if place.kind == EvidenceKind::Complaints {
                 self.kept
                     .retain(|kept, _| (kept.offender, kept.kind) != (place.offender, place.kind));
@@ -112,6 +114,7 @@ impl EvidencePool {
             if !self.make_room() {
                 return InsertResult::Dropped;
             }
+
             let state = match place.kind {
                 EvidenceKind::DoubleVote | EvidenceKind::DoubleHeader => EvidenceState::Waiting,
                 _ => EvidenceState::ForOperators,
@@ -207,6 +210,7 @@ impl EvidencePool {
     /// Returns the proofs to submit now and schedules their retries.
     pub(crate) fn due(&mut self, now: TimeMs, view: &dyn View) -> Vec<Equivocation> {
         self.settle(view);
+
         let mut due = Vec::new();
         for kept in self
             .kept

@@ -28,6 +28,7 @@ pub(crate) async fn run(store: EvidenceStore, role: ConsensusRole) {
         for proof in due {
             submit_proof(&store, &proof).await;
         }
+
         let next_at = store.entries().next_at();
         let filed = store.0.filed.notified();
         match next_at {
@@ -52,10 +53,12 @@ async fn submit_proof(store: &EvidenceStore, proof: &Equivocation) {
         store.0.metrics.evidence_submitted.inc();
         tracing::warn!(%offender, %height, %id, "submitting evidence to the ledger");
     };
+
     let op = Operation::ProveEquivocation(ProveEquivocation(Box::new(*proof)));
     if let Err(error) = store.0.wallet.execute(op, on_signed).await {
         tracing::info!(%offender, %error, "evidence submission failed; retrying later");
     }
+
     let mut entries = store.entries();
     entries.settle(store);
     store.count_evidence(&entries);

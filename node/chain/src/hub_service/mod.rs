@@ -50,6 +50,7 @@ impl Assignment {
         let mut plan = ConnectionPlan::default();
         let mut candidates = Vec::new();
         let peer_of = |node| roster.peer_of(node);
+
         match roster.node_of(&own) {
             Some(me) if !validators.contains(&me) && !roster.is_hub(me) => {
                 plan.is_ordinary = true;
@@ -85,6 +86,7 @@ impl Assignment {
                 plan.kept.remove(&own);
             }
         }
+
         Self {
             roster,
             validators,
@@ -145,11 +147,13 @@ impl HubService {
         if is_news {
             self.assignment = Assignment::new(roster, validators, self.control.local_peer_id());
         }
+
         let is_up = |peer: &PeerId| self.control.is_connected(peer);
         let mut selection =
             self.selector
                 .select(clock::monotonic(), &self.assignment.candidates, is_up);
         let visit = self.visit(&selection.kept);
+
         let Assignment { roster, plan, .. } = &self.assignment;
         let mut plan = plan.clone();
         let was_ordinary = self.plan.is_ordinary;
@@ -163,6 +167,8 @@ impl HubService {
                 .map(|hub| hub.peer),
         );
         plan.leaves_bootstrap = is_ordinary && !selection.is_lost;
+
+        // A visited node that has newer blocks becomes the first hub to poll.
         let mut is_searching = visit.is_some();
         match visit {
             Some(Visit {
@@ -182,6 +188,7 @@ impl HubService {
             }) => plan.leaves_bootstrap = false,
             None => {}
         }
+
         if is_news || plan != self.plan {
             self.plan = plan.clone();
             self.control.set_plan(plan);
@@ -211,6 +218,7 @@ impl HubService {
         {
             return None;
         }
+
         let unused = candidates.iter().copied().filter(|hub| !kept.contains(hub));
         let (validators, stand_ins): (Vec<Hub>, Vec<Hub>) =
             unused.partition(|hub| validators.contains(&hub.node));

@@ -82,12 +82,14 @@ impl Topology for RosterTopology {
         let Some((me, node)) = roster.node_of(&self.own).zip(roster.node_of(peer)) else {
             return false;
         };
+
         let votes_in = |sector| {
             roster
                 .sectors
                 .get(&sector)
                 .is_some_and(|record| record.voters.contains(&me))
         };
+
         (roster.is_hub(me) || validators.contains(&me))
             && (roster
                 .hubs_of(node, &validators)

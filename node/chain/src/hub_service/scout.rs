@@ -101,6 +101,8 @@ impl Scout {
     /// Returns the visit that is open now.
     pub(super) fn step(&mut self, now: TimeMs, outlook: &Outlook<'_>) -> Option<Visit> {
         let is_current = outlook.age_ms < BEHIND_MS;
+
+        // End a visit that has lasted too long, or during which this node fell further behind.
         if let Some(open) = &mut self.open {
             open.least_age_ms = open.least_age_ms.min(outlook.age_ms);
             let lost_ms = outlook.age_ms.saturating_sub(open.least_age_ms);
@@ -109,6 +111,7 @@ impl Scout {
                 self.open = None;
             }
         }
+
         if is_current {
             self.timers = None;
         } else if self.open.is_none() {
@@ -119,6 +122,7 @@ impl Scout {
                 least_age_ms: outlook.age_ms,
             });
         }
+
         self.open.map(|open| Visit {
             source: open.source,
             has_blocks: outlook.still_ms < now.since_ms(open.since),
@@ -145,6 +149,7 @@ impl Scout {
                 due_at: now.plus_ms(pause_ms.saturating_add(jitter_ms)),
             }
         };
+
         let pick = |hubs: &[Hub], turn: u32| {
             let at = (seed >> 1)
                 .saturating_add(turn.into())
@@ -153,12 +158,14 @@ impl Scout {
                 .copied()
                 .map(Source::Node)
         };
+
         let (near, central) = self.timers.get_or_insert_with(|| {
             (
                 timer(0, STAND_IN_PAUSE_MS, 0),
                 timer(0, CENTRAL_PAUSE_MS, spread_ms),
             )
         });
+
         if now >= central.due_at {
             let turn = central.visits;
             *central = timer(turn.saturating_add(1), CENTRAL_PAUSE_MS, spread_ms);
@@ -169,6 +176,7 @@ impl Scout {
             };
             return Some(validator.unwrap_or(Source::Bootstrap));
         }
+
         if now < near.due_at {
             return None;
         }

@@ -44,6 +44,7 @@ impl HubSelector {
             .filter(|hub| is_up(&hub.peer))
             .take(HUBS_KEPT)
             .collect();
+
         let is_overdue = |since: TimeMs| now.since_ms(since) >= PATIENCE_MS;
         let before = std::mem::take(&mut self.missing_since);
         let mut kept = Vec::new();
@@ -52,6 +53,7 @@ impl HubSelector {
             if places == 0 {
                 break;
             }
+
             kept.push(*hub);
             let since = if connected.contains(hub) {
                 None
@@ -65,6 +67,7 @@ impl HubSelector {
                 places = places.saturating_sub(1);
             }
         }
+
         let is_alone = connected.is_empty() && !candidates.is_empty();
         self.alone_since = is_alone.then(|| self.alone_since.unwrap_or(now));
         Selection {

@@ -47,6 +47,7 @@ pub(super) async fn fetch(
             extends_own_chain: false,
         }));
     }
+
     let here = own_place(ledger)?;
     let mut starts = vec![ledger.reader().authority(here)?];
     for back in EPOCHS_BACK {
@@ -57,6 +58,7 @@ pub(super) async fn fetch(
         );
     }
     starts.dedup_by_key(|start| start.place());
+
     let search = async {
         for start in starts {
             let extends_own_chain = start.place() == here;
@@ -100,10 +102,12 @@ async fn prove(
         .cloned()
         .collect();
     let own_count = points.len();
+
     while points.len() <= RECOVERIES_MAX {
         let known = authority.place();
         let shown = validator_set_proof::ask(control, peer, known).await?;
         authority = shown.verify(authority).ok()?;
+
         let verified = shown
             .validator_set_changes
             .iter()
@@ -118,6 +122,7 @@ async fn prove(
             );
             return None;
         }
+
         if shown.certificate.is_some() {
             return Some(Branch(points));
         }

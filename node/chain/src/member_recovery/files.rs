@@ -94,6 +94,7 @@ pub fn ask(dir: &Path, action: Action, is_running: impl Fn() -> bool) -> Result<
     let sent = TimeMs(clock::wall_ms());
     let started = clock::monotonic();
     private_file::save(&dir.join(REQUEST_FILE), &Request { sent, action })?;
+
     let error = loop {
         // A node may answer and then stop, so check it first.
         let was_running = is_running();
@@ -110,6 +111,7 @@ pub fn ask(dir: &Path, action: Action, is_running: impl Fn() -> bool) -> Result<
         }
         std::thread::sleep(POLL_INTERVAL);
     };
+
     // Withdraw the request, unless the node has already taken it.
     fs::remove_file(dir.join(REQUEST_FILE)).ok();
     Err(error)

@@ -51,6 +51,7 @@ impl ForkWatch {
             store.update(|record| record.branch = applied);
         }
         undone_removals::settle(ledger).await?;
+
         let connected: BTreeSet<PeerId> = ledger
             .control()
             .peers()
@@ -61,6 +62,7 @@ impl ForkWatch {
         self.connected = connected;
         let is_silent =
             ledger.reader().still_ms() >= SILENCE_MS || ledger.reader().tip().height == Height(0);
+
         let (members, tip) = ledger
             .reader()
             .read(|state| Ok::<_, StateError>((query::members(state)?, query::tip(state)?)))?;
@@ -87,6 +89,7 @@ impl ForkWatch {
             .branch()
             .acks()
             .observe(members.clone(), tip.height);
+
         let is_connected = |node: NodeId| {
             ledger
                 .reader()
@@ -100,6 +103,7 @@ impl ForkWatch {
             .unacknowledged(&members)
             .into_iter()
             .any(is_connected);
+
         let is_troubled = is_silent || awaits_ack || self.has_disagreement;
         let interval_ms = if is_troubled {
             TROUBLED_INTERVAL_MS
@@ -107,6 +111,7 @@ impl ForkWatch {
             // Blocks arrive on both sides of a fork.
             ledger.reader().roster().survey_interval_ms()
         };
+
         if has_arrival
             || has_new_list
             || self
@@ -155,6 +160,7 @@ async fn recoveries_of_guests(ledger: &LedgerHandle) -> Result<Vec<PeerBranch>, 
             None => Ok(None),
         }
     };
+
     let mut requests = Vec::new();
     for guest in ledger.control().guests() {
         // A new member's contacts are guests to it, and must prove the whole history.
@@ -165,6 +171,7 @@ async fn recoveries_of_guests(ledger: &LedgerHandle) -> Result<Vec<PeerBranch>, 
         };
         requests.push(tokio::time::timeout(limit, ask(guest.peer)));
     }
+
     join_all(requests)
         .await
         .into_iter()
@@ -185,12 +192,14 @@ async fn compare_with(
         .iter()
         .filter_map(KnownMember::peer)
         .collect();
+
     let statuses = survey(ledger, &record.branch, &known, !guests.is_empty()).await;
     let has_disagreement = statuses.iter().any(|(_, status)| status.branch != own_id);
     let fetches = statuses
         .into_iter()
         .map(|(peer, status)| async move { (peer, fetch(ledger, peer, status).await) });
     let fetched = join_all(fetches).await;
+
     let mut others = Vec::new();
     let mut witnesses = Vec::new();
     let mut confirmed = BTreeSet::from_iter(roster.node_of(&ledger.control().local_peer_id()));
@@ -217,11 +226,13 @@ async fn compare_with(
         }
         others.push((node, theirs));
     }
+
     others.extend(guests.into_iter().map(|theirs| (None, theirs)));
     ledger.trust().branch().update(|record| {
         record.unconfirmed.retain(|node| !confirmed.contains(node));
         record.unseen.retain(|node, _| !confirmed.contains(node));
     });
+
     let tip = ledger.reader().read(query::tip)?;
     let mut operators = ledger.reader().read(query::operators)?.keys;
     let unconfirmed = unconfirmed_operators(ledger)?;
@@ -235,6 +246,7 @@ async fn compare_with(
         invited: record.invited,
         members: &witnesses,
     };
+
     let members = ledger.reader().read(query::members)?;
     let name_of = |node: NodeId| {
         members
@@ -245,6 +257,7 @@ async fn compare_with(
     let own_name = roster
         .node_of(&ledger.control().local_peer_id())
         .and_then(name_of);
+
     let mut warnings = BTreeMap::new();
     let mut undecided = Vec::new();
     for (node, theirs) in others {
@@ -273,6 +286,7 @@ async fn compare_with(
             }
         }
     }
+
     ledger.trust().branch().set_forks(warnings, undecided);
     Ok(has_disagreement)
 }
@@ -324,6 +338,7 @@ async fn survey(
     let control = ledger.control();
     let connected: BTreeSet<PeerId> = control.peers().into_iter().map(|it| it.peer).collect();
     let mut answers = ask_all(ledger, connected.clone()).await;
+
     if has_new_recovery
         || answers
             .iter()
@@ -367,6 +382,7 @@ pub(super) async fn accept(ledger: &LedgerHandle, name: MemberName) -> Result<()
     let peer = member
         .and_then(|member| member.peer())
         .ok_or_else(|| Refusal::UnknownMember(name.clone()))?;
+
     let store = ledger.trust().branch();
     let mut rejected: Vec<Hash> = store
         .record()
@@ -379,12 +395,14 @@ pub(super) async fn accept(ledger: &LedgerHandle, name: MemberName) -> Result<()
         store.set_forks(BTreeMap::new(), Vec::new());
         return Ok(());
     }
+
     let status = ask_status(ledger.control(), peer)
         .await
         .ok_or_else(|| Refusal::NoAnswer(name.clone()))?;
     let theirs = fetch(ledger, peer, status)
         .await?
         .ok_or_else(|| Refusal::NoAnswer(name.clone()))?;
+
     rejected.retain(|recovery| {
         theirs
             .branch
@@ -417,6 +435,7 @@ fn follow(ledger: &LedgerHandle, branch: Branch, consent: Consent) -> Result<(),
     if ledger.trust().branch().is_ledger_abandoned() {
         return Ok(());
     }
+
     let applied = Branch::of(&ledger.reader().store().validator_set_changes()?);
     let is_halted = ledger.halt_state().reason().is_some();
     let tip = ledger.reader().read(query::tip)?;
@@ -427,12 +446,14 @@ fn follow(ledger: &LedgerHandle, branch: Branch, consent: Consent) -> Result<(),
     if !keeps_blocks && consent == Consent::Missing {
         return Ok(());
     }
+
     let can_continue = keeps_blocks && !is_halted;
     tracing::warn!(branch = %branch.id(), can_continue, "following another branch of the ledger");
     let contacts = contacts(ledger);
     let members = known_members(ledger)?;
     let removed =
         tokio::task::block_in_place(|| undone_removals::collect(ledger, &applied, &branch))?;
+
     ledger.trust().branch().update(|record| {
         record.switch_to(branch);
         if !can_continue {

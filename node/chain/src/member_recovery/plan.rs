@@ -145,6 +145,7 @@ impl StalledMesh {
         if me.is_temporary {
             return Err(Refusal::Temporary);
         }
+
         let is_validator = |member: &MemberRecord| self.validators.get(member.node).is_some();
         let others = self
             .members
@@ -152,6 +153,7 @@ impl StalledMesh {
             .filter(|member| member.node != me.node && !self.refused.contains(member));
         let (lost, followers): (Vec<&MemberRecord>, Vec<&MemberRecord>) =
             others.partition(|member| is_validator(member));
+
         let is_operator = |member: &MemberRecord| self.operator_keys.contains(&member.account_key);
         if !is_operator(me) {
             if let Some(operator) = self.reachable_members().find(|member| is_operator(member)) {
@@ -164,6 +166,7 @@ impl StalledMesh {
         if !self.is_forced {
             self.check_majority_is_lost(me)?;
         }
+
         let names = |members: Vec<&MemberRecord>| {
             members
                 .into_iter()
@@ -208,6 +211,7 @@ impl StalledMesh {
                 None => Refusal::OnlyValidator,
             });
         }
+
         let heights = self
             .members
             .iter()

@@ -60,6 +60,7 @@ impl RestartWatch {
         let Some((_, peer)) = self.peers.to_ask(self.attempt) else {
             return Ok(());
         };
+
         let authority = ledger.reader().current_authority()?;
         let Some(shown) = validator_set_proof::ask(ledger.control(), peer, authority.place()).await
         else {
@@ -71,6 +72,7 @@ impl RestartWatch {
         else {
             return Ok(());
         };
+
         let tip = ledger.reader().read(query::tip)?;
         if !restart.drops(tip.height, tip.block) && !ledger.halt_state().is_forked() {
             return Ok(());
@@ -85,6 +87,7 @@ impl RestartWatch {
         if self.found.is_none() {
             tracing::error!("{question}");
         }
+
         ledger.trust().branch().set_forks(
             BTreeMap::new(),
             vec![Undecided {

@@ -79,6 +79,7 @@ pub(crate) async fn serve(
     let is_membership_closed = ledger.reader().genesis().kind().is_membership_closed();
     let mut forks = ForkWatch::default();
     let mut restarts = RestartWatch::new(peers.clone());
+
     loop {
         shared_tick::sleep(POLL_INTERVAL).await;
         let watched = if is_membership_closed {
@@ -89,6 +90,7 @@ pub(crate) async fn serve(
         if let Err(error) = watched {
             tracing::error!(rate_limited = true, %error, "cannot check whether the ledger has forked");
         }
+
         let Some(Request { sent, action }) = files::take_request(&dir, TimeMs(clock::system_ms()))
         else {
             continue;
@@ -118,6 +120,7 @@ pub(crate) async fn serve(
                 .await
                 .map(|()| Reply::Accepted { must_restart: true }),
         };
+
         let outcome = outcome.map_err(|error| with_causes(&error));
         if let Err(error) = tokio::task::block_in_place(|| files::answer(&dir, sent, outcome)) {
             tracing::error!(%error, "cannot answer `mesh30k node recover`");
@@ -154,6 +157,7 @@ async fn handle(
     if ledger.trust().branch().is_ledger_abandoned() {
         return Err(RecoverError::Closed);
     }
+
     let (me, plan) = survey(ledger, account_key.public(), is_forced)
         .await?
         .plan()?;
@@ -163,6 +167,7 @@ async fn handle(
     if confirmed != plan && !is_forced {
         return Err(Refusal::Changed.into());
     }
+
     execute(
         ledger,
         me,
@@ -295,6 +300,7 @@ async fn survey(
         .filter(|node| node.peer != control.local_peer_id());
     let mut others: Vec<_> = others.map(|node| (node.record.id, node.peer)).collect();
     others.retain(|(node, _)| !ledger.trust().branch().has_forked(*node));
+
     let tips = join_all(others.into_iter().map(|(node, peer)| async move {
         // A member that is connected but does not answer is not lost, even if its version is
         // incompatible.
@@ -306,6 +312,7 @@ async fn survey(
         tip.map(|tip| (node, tip))
     }));
     let reachable = tips.await.into_iter().flatten().collect();
+
     let refused = ledger.reader().refused_members()?;
     ledger.reader().read(|state| {
         Ok(StalledMesh {
@@ -367,6 +374,8 @@ pub(crate) async fn recover(
     {
         return Err(Refusal::NotOperator.into());
     }
+
+    // Write the recovery, and publish its blocks only once they are on disk.
     let members = ledger.reader().read(permanent_members)?;
     let now = TimeMs(clock::wall_ms());
     let retained = tokio::task::block_in_place(|| {
@@ -380,6 +389,7 @@ pub(crate) async fn recover(
     if let Err(error) = on_disk.await.unwrap_or(Err(StoreError::Closed)) {
         crate::stop_process(&error);
     }
+
     for Finalized {
         stored,
         changes,
@@ -390,6 +400,7 @@ pub(crate) async fn recover(
             .replication()
             .publish(stored, changes, transactions, false);
     }
+
     if let Err(error) = ledger
         .trust()
         .branch()
@@ -402,6 +413,7 @@ pub(crate) async fn recover(
         .branch()
         .update(|record| record.unseen.extend(members));
     remove_refused_members(ledger).unwrap_or_else(|error| crate::stop_process(&error));
+
     ledger.halt_state().clear();
     ledger.health().set_silent(None);
     ledger.replication().refresh_roster();

@@ -41,6 +41,7 @@ pub(super) fn collect(
     if removed.is_empty() {
         return Ok(Vec::new());
     }
+
     let shared = own.shared_with(accepted);
     let fork = own
         .0
@@ -53,6 +54,7 @@ pub(super) fn collect(
         Some(fork) => signers_after(ledger, fork)?,
         None => BTreeMap::new(),
     };
+
     let mut removals = Vec::new();
     for transport_key in removed {
         let gone = ledger
@@ -126,6 +128,7 @@ pub(super) async fn settle(ledger: &LedgerHandle) -> Result<(), RecoverError> {
     if !is_current || ledger.trust().branch().has_ended(tip.round) {
         return Ok(());
     }
+
     ledger.trust().branch().update(BranchRecord::on_caught_up);
     if undone_recovery_base.is_some_and(|base| tip.height >= base) {
         revoke_invitations(ledger).await?;
@@ -133,6 +136,7 @@ pub(super) async fn settle(ledger: &LedgerHandle) -> Result<(), RecoverError> {
     if removed.is_empty() {
         return Ok(());
     }
+
     let is_operator = ledger
         .reader()
         .is_operator(&ledger.control().local_peer_id())?;
@@ -156,6 +160,7 @@ pub(super) async fn settle(ledger: &LedgerHandle) -> Result<(), RecoverError> {
         else {
             continue;
         };
+
         if is_operator
             && removal
                 .signer
@@ -170,6 +175,7 @@ pub(super) async fn settle(ledger: &LedgerHandle) -> Result<(), RecoverError> {
                 return Ok(());
             }
         }
+
         if ledger
             .reader()
             .read(|state| query::member(state, member.node))?
@@ -182,12 +188,14 @@ pub(super) async fn settle(ledger: &LedgerHandle) -> Result<(), RecoverError> {
             );
             tokio::task::block_in_place(|| losses::record(ledger.disk().path(), &loss));
         }
+
         ledger.trust().branch().update(|record| {
             record
                 .removed
                 .retain(|other| other.transport_key != node.transport_key)
         });
     }
+
     ledger
         .trust()
         .branch()
@@ -214,10 +222,12 @@ async fn revoke_invitations(ledger: &LedgerHandle) -> Result<(), StateError> {
                 |_| {},
             ));
         }
+
         // Another operator may be faster, so the state decides and not the outcomes.
         tokio::time::timeout(SUBMIT_TIMEOUT, join_all(revocations))
             .await
             .ok();
+
         if ledger
             .reader()
             .read(open_invitations)?
@@ -235,6 +245,7 @@ async fn revoke_invitations(ledger: &LedgerHandle) -> Result<(), StateError> {
             "a fork undid a recovery, so this node revoked the open invitations"
         );
     }
+
     ledger
         .trust()
         .branch()

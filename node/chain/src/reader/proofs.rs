@@ -46,6 +46,8 @@ impl LedgerReader {
         let Some((height, index)) = store.transaction(id).map_err(failed)? else {
             return Ok(None);
         };
+
+        // The block may have been pruned. The store keeps some receipts beyond that.
         let Some(stored) = store.block(height).map_err(failed)? else {
             let Some(mut receipt) = store.kept_receipt(height, index).map_err(failed)? else {
                 return Ok(None);
@@ -54,6 +56,8 @@ impl LedgerReader {
                 self.set_changes_for(&receipt.finality.certificate)?;
             return Ok(Some(receipt));
         };
+
+        // Building a receipt needs the block's results, but not its state changes.
         let finality = self.finality_of(&stored)?;
         let StoredBlock {
             block,
@@ -108,6 +112,7 @@ impl LedgerReader {
         let Some((certificate, _)) = store.certified_state(height).map_err(failed)? else {
             return Ok(None);
         };
+
         let place = (certificate.epoch, certificate.round);
         let next = store
             .set_changes_after(after, SET_CHANGES_PER_RESPONSE)
@@ -119,6 +124,7 @@ impl LedgerReader {
                 certificate: None,
             }));
         }
+
         let known = self.authority(after)?;
         let validator_set_changes =
             needed_for_certificate(known.validators(), &next, &certificate).to_vec();

@@ -112,6 +112,7 @@ impl SponsorService {
             let ledger = self.ledger.clone();
             let examined = self.examine(peer, request).await;
             let limiter = Arc::clone(&self.limiter);
+
             // Spawn a task so that a slow dial-back delays no other request. The rate limiter
             // bounds the number of concurrent dial-backs.
             supervise::spawn("sponsoring", async move {
@@ -127,6 +128,7 @@ impl SponsorService {
                 };
                 let answer =
                     answer.unwrap_or_else(|error| SponsorAnswer::Refused(error.to_string()));
+
                 ledger
                     .metrics()
                     .conduct
@@ -135,6 +137,7 @@ impl SponsorService {
                         SponsorAnswer::MoreWorkRequired { .. } => "harder",
                         SponsorAnswer::Refused(_) => "refused",
                     });
+
                 drop(pass);
                 reply.send(SponsorRequest::answer(&answer));
             });
@@ -179,6 +182,7 @@ impl SponsorService {
         let terms = self.ledger.reader().read(terms)?;
         let quota = quota(&self.ledger)?;
         locked(&self.limiter).check_quota(clock::monotonic(), quota)?;
+
         // The rate limit is per IP address prefix, and a relay would hide the requester's address.
         let info = self
             .ledger
@@ -196,6 +200,7 @@ impl SponsorService {
             }
             Err(declined) => return Err(declined.into()),
         }
+
         signed.add_sponsor_signature(&self.key);
         let now = TimeMs(clock::wall_ms());
         let oracle = self.ledger.transactions().signatures().as_ref();
@@ -204,6 +209,7 @@ impl SponsorService {
             .reader()
             .read(|state| check(state, now, &signed, oracle))?;
         verdict?;
+
         if terms.tries > 0 {
             check_work(&self.ledger, &signed.tx, solution, now).await?;
         }
@@ -286,6 +292,7 @@ async fn check_work(
     let height = solution.height;
     let known = ledger.reader().store().block(height)?;
     let block = known.ok_or(SponsorError::UnknownBlock { height })?.block;
+
     let age_ms = now.since_ms(block.header.time);
     if age_ms > PUZZLE_MAX_AGE_MS {
         let age_s = age_ms / 1_000;
@@ -296,6 +303,7 @@ async fn check_work(
             limit_s,
         });
     }
+
     let puzzle = Puzzle::new(
         &ledger.reader().context(),
         &tx.account,
@@ -303,8 +311,7 @@ async fn check_work(
         &block.id(),
     );
     let checked = supervise::spawn_blocking("puzzle", move || puzzle.is_solved_by(&solution)).await;
-    let is_solved = checked?;
-    if is_solved {
+    if checked? {
         Ok(())
     } else {
         Err(SponsorError::InvalidSolution)
@@ -336,6 +343,7 @@ async fn check_addresses(
         }
         _ => return Ok(()),
     };
+
     let addresses: Vec<Multiaddr> = named.iter().filter_map(|text| text.parse().ok()).collect();
     if named.is_empty() || (peer == Some(asker.peer) && dial_back(asker, &addresses).await) {
         return Ok(());

@@ -105,6 +105,7 @@ impl PuzzleHasher {
         let run = |argon: &Argon2<'_>| {
             argon.hash_password_into_with_memory(&password, salt, &mut out, &mut self.memory)
         };
+
         // Hashing cannot fail, because the parameters are valid constants. A test confirms this.
         match self.argon.as_ref().map(run) {
             Some(Ok(())) => u64::from_be_bytes(out),

@@ -20,7 +20,7 @@ use super::Transactions;
 const MEASURE_INTERVAL: Duration = Duration::from_secs(60);
 
 /// The reason a submitted transaction was not accepted.
-#[derive(Debug, thiserror::Error)]
+#[derive(Clone, Debug, thiserror::Error)]
 pub enum SubmitError {
     /// The ledger would reject the transaction.
     #[error(transparent)]
@@ -138,11 +138,17 @@ impl Transactions {
         batch: Vec<SignedTransaction>,
         origin: Origin,
     ) -> Vec<Result<TxId, SubmitError>> {
-        if !tracing::enabled!(tracing::Level::DEBUG) {
-            return self.insert_all(now, batch, origin);
-        }
-        let ids: Vec<TxId> = batch.iter().map(SignedTransaction::id).collect();
-        let answers = self.insert_all(now, batch, origin);
+        // An id is a hash, so compute it only if it is logged.
+        let ids: Vec<TxId> = if tracing::enabled!(tracing::Level::DEBUG) {
+            batch.iter().map(SignedTransaction::id).collect()
+        } else {
+            Vec::new()
+        };
+        let count = batch.len();
+        let answers = self
+            .insert_all(now, batch, origin)
+            .unwrap_or_else(|error| vec![Err(error); count]);
+
         for (id, answer) in ids.into_iter().zip(&answers) {
             if let Err(reason) = answer {
                 let _span = transaction_span(id).entered();
@@ -152,54 +158,33 @@ impl Transactions {
         answers
     }
 
+    /// Validates the batch, inserts the valid transactions into the mempool, and queues them for
+    /// forwarding. The outer error applies to the whole batch.
     fn insert_all(
         &self,
         now: TimeMs,
         batch: Vec<SignedTransaction>,
         origin: Origin,
-    ) -> Vec<Result<TxId, SubmitError>> {
+    ) -> Result<Vec<Result<TxId, SubmitError>>, SubmitError> {
         if let Some(reason) = self.0.halt_state.reason() {
-            return batch
-                .iter()
-                .map(|_| Err(SubmitError::Halted(reason.clone())))
-                .collect();
+            return Err(SubmitError::Halted(reason));
         }
-        match self.0.reader.outdated() {
-            Ok(None) => {}
-            Ok(Some(outdated)) => {
-                return batch
-                    .iter()
-                    .map(|_| Err(SubmitError::Outdated(outdated)))
-                    .collect();
-            }
-            Err(error) => {
-                return batch
-                    .iter()
-                    .map(|_| Err(SubmitError::State(error.clone())))
-                    .collect();
-            }
+        if let Some(outdated) = self.0.reader.outdated()? {
+            return Err(SubmitError::Outdated(outdated));
         }
-        let prepared = self
-            .assess(now, &batch, origin)
-            .and_then(|assessed| Ok((assessed, self.overrides_frozen(origin)?)));
-        let (assessed, overrides_frozen) = match prepared {
-            Ok(prepared) => prepared,
-            Err(error) => {
-                return batch
-                    .iter()
-                    .map(|_| Err(SubmitError::State(error.clone())))
-                    .collect();
-            }
-        };
-        let claim_of =
-            |(signed, assessed): (&SignedTransaction, &Result<Option<Assessment>, SubmitError>)| {
-                if matches!(assessed, Ok(Some(_))) {
-                    self.claim(signed, origin)
-                } else {
-                    Ok(None)
-                }
-            };
-        let claims: Vec<_> = batch.iter().zip(&assessed).map(claim_of).collect();
+
+        // Read the state and verify the signatures first, while the mempool is not locked.
+        let assessed = self.assess(now, &batch, origin)?;
+        let overrides_frozen = self.overrides_frozen(origin)?;
+        let mut claims = Vec::with_capacity(batch.len());
+        for (signed, assessed) in batch.iter().zip(&assessed) {
+            claims.push(match assessed {
+                Ok(Some(_)) => self.claim(signed, origin),
+                _ => Ok(None),
+            });
+        }
+
+        // Insert each new transaction, within its sender's quota and rate limit.
         let arrived = clock::monotonic();
         let mut fresh = Vec::new();
         let mut pool = self.pool();
@@ -210,12 +195,14 @@ impl Transactions {
                 let Some(assessment) = assessed else {
                     return Ok(id);
                 };
+
                 if let Some(claim) = &claim {
                     rates.quota.check(claim, &pool)?;
                     if !rates.allows(claim.share, arrived) {
                         return Err(SubmitError::Pool(MempoolError::RateLimited));
                     }
                 }
+
                 if overrides_frozen {
                     pool.remove_frozen_conflict(&signed);
                 }
@@ -234,6 +221,8 @@ impl Transactions {
         drop(rates);
         self.0.metrics.count_drops("pool", pool.take_evicted());
         drop(pool);
+
+        // Wake the forwarding task, and the validator's event loop, which may now propose a block.
         if !fresh.is_empty() {
             if matches!(origin, Origin::Here | Origin::Relayed) {
                 self.0.outbox.put(fresh);
@@ -241,7 +230,7 @@ impl Transactions {
             }
             self.0.pool_changed.notify_one();
         }
-        answers
+        Ok(answers)
     }
 
     /// Measures the state periodically, for the limit on what each plain member may add to it.
@@ -311,6 +300,7 @@ impl Transactions {
         batch: &[SignedTransaction],
         origin: Origin,
     ) -> Result<Vec<Result<Option<Assessment>, SubmitError>>, StateError> {
+        // Run the cheap checks first: keys, expiry, nonce and fee.
         let known: Vec<bool> = {
             let pool = self.pool();
             batch
@@ -327,6 +317,8 @@ impl Transactions {
         if origin != Origin::Validator {
             self.reject_refused_members(batch, &mut verdicts)?;
         }
+
+        // Verify the signatures of the transactions that have passed, as one batch.
         let (places, fresh): (Vec<usize>, Vec<&SignedTransaction>) = batch
             .iter()
             .enumerate()
@@ -355,6 +347,8 @@ impl Transactions {
                 *verdict = Err(error);
             }
         }
+
+        // A transaction is urgent only if its operation would succeed, which takes a dry run.
         for (signed, verdict) in batch.iter().zip(&mut verdicts) {
             if let Ok(Some(assessment)) = verdict
                 && Urgency::claimed_by(&signed.tx.op) > Urgency::None

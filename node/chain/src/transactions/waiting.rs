@@ -27,6 +27,7 @@ impl Transactions {
             Ok((height, outcome)) => return Ok(TxStatus::Final(height, outcome)),
             Err(awaited) => awaited,
         };
+
         // Skip the database lookup if the transaction is still in the mempool, because it then
         // cannot be in a final block.
         if timeout.is_zero() || !self.pool().contains(id) {
@@ -35,6 +36,7 @@ impl Transactions {
                 return Ok(status);
             }
         }
+
         match tokio::time::timeout(timeout, awaited.finality()).await {
             Ok(Some((height, outcome))) => Ok(TxStatus::Final(height, outcome)),
             // On a timeout, return the current status.

@@ -111,6 +111,7 @@ impl Agreements {
             since: now,
             requests: 0,
         }));
+
         let wait_ms = match wanted.requests.checked_sub(1) {
             Some(earlier) => FETCH_RETRY.delay_ms(earlier),
             None if self.is_off_log => 0,
@@ -119,6 +120,7 @@ impl Agreements {
         if wanted.since.0.abs_diff(now.0) < wait_ms {
             return None;
         }
+
         self.source = self.source.wrapping_add(usize::from(wanted.requests > 0));
         wanted.since = now;
         wanted.requests = wanted.requests.saturating_add(1);
@@ -185,8 +187,11 @@ impl Core {
         if !self.is_agreeing() {
             return Ok(messages);
         }
+
         self.resume_agreements(wake)?;
         self.forget_prevoted()?;
+
+        // Forget the heights that have become final.
         let lowest = self.lowest_unfinal();
         self.agreements
             .heights
@@ -197,6 +202,7 @@ impl Core {
         self.agreements
             .candidates
             .retain(|candidate| candidate.block.header.height == lowest);
+
         let leader = self.agreements.leader;
         let executed: Vec<BlockId> = self.tracker.unfinal_blocks().collect();
         for depth in 0..executed.len().max(1) {
@@ -212,16 +218,19 @@ impl Core {
                 .chain(candidates.map(|one| one.execution.block))
                 .collect();
             let vouched = self.tracker.vouched(height);
+
             let Some(agreement) = self.agreement(height) else {
                 break;
             };
             if let Some(block) = vouched {
                 agreement.on_vouched(block);
             }
+
             let before = agreement.stance().clone();
             let missing = agreement.step(now, &held, leader);
             let changed = (*agreement.stance() != before).then(|| agreement.stance().clone());
             let decided = agreement.decided();
+
             if let Some(stance) = changed {
                 let early = self.store_stance(&before, &stance, wake)?;
                 messages.extend(early.map(Box::new).map(AgreementMessage::Stance));
@@ -229,6 +238,8 @@ impl Core {
             if height == lowest {
                 messages.extend(self.fetch(now, missing));
             }
+
+            // A stance must be on disk before it is sent or leads to a vote.
             if !self.agreements.is_synced(height)? {
                 break;
             }
@@ -236,6 +247,7 @@ impl Core {
                 .agreement(height)
                 .and_then(|agreement| agreement.due_stance(now, height == lowest));
             messages.extend(due.map(Box::new).map(AgreementMessage::Stance));
+
             // The next height begins only on a decided parent.
             if own != decided {
                 break;
@@ -251,10 +263,12 @@ impl Core {
         if self.agreements.has_resumed {
             return Ok(());
         }
+
         let mut stances = self.overlay.base().stances()?;
         let config = self.tracker.config();
         stances.retain(|stance| (stance.epoch, stance.round) == (config.epoch, config.round));
         self.agreements.prevoted = self.overlay.base().prevoted_blocks()?;
+
         for stance in stances {
             // The process may have been killed before its last fsync.
             if stance.height >= self.lowest_unfinal() {
@@ -267,6 +281,7 @@ impl Core {
                 agreement.resume(stance);
             }
         }
+
         self.agreements.has_resumed = true;
         Ok(())
     }
@@ -296,6 +311,7 @@ impl Core {
         };
         self.overlay.base().store_stance(stance, block.as_ref())?;
         self.agreements.prevoted.extend(block);
+
         let is_early = is_replayed
             && before.prevote.is_none()
             && self.agreements.has_synced_parent(stance.height)?;
@@ -387,6 +403,7 @@ impl Core {
             self.overlay = Overlay::new(store.clone());
             self.is_outdated = false;
         }
+
         let candidates = &mut self.agreements.candidates;
         let found = candidates
             .iter_mut()
@@ -395,6 +412,7 @@ impl Core {
         let Some((index, Candidate { block, saved, .. })) = found else {
             return Ok(());
         };
+
         let saved = saved.get_or_insert_with(|| {
             let (fsync, done) = Fsync::new(wake);
             store.store_candidate(block, done);
@@ -406,6 +424,7 @@ impl Core {
         {
             return Ok(());
         }
+
         let Candidate {
             block, execution, ..
         } = candidates.swap_remove(index);

@@ -75,6 +75,7 @@ impl Head {
         if format != FORMAT {
             return Err(ExportError::Format(format.chars().take(60).collect()));
         }
+
         let head: Self = serde_json::from_str(first).map_err(malformed)?;
         let found = head.certificate.context;
         let expected = genesis.context();

@@ -26,6 +26,7 @@ impl LedgerStore {
         let mut state = MemoryState::new();
         state.apply(genesis);
         each(journal::opening(&state)?);
+
         let validator_set_changes = self.validator_set_changes()?;
         for height in (1..=last.0).map(Height) {
             let stored = self.block(height)?.ok_or(ExportError::NoBlock(height))?;
@@ -38,11 +39,13 @@ impl LedgerStore {
                 let changes = changes_of(&state, handover)?;
                 state.apply(changes);
             }
+
             let done = execute(&state, &stored.block)
                 .map_err(|source| ExportError::Block { height, source })?;
             if done.commitment != stored.commitment {
                 return Err(ExportError::Differs(height));
             }
+
             if let Some(entry) = journal::block(&state, &done.changes)? {
                 each(entry);
             }

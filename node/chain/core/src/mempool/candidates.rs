@@ -28,10 +28,12 @@ impl Mempool {
         let commands = self.open_commands(&mut next_nonce);
         let mut chosen: Vec<_> = commands.iter().map(|it| it.signed.clone()).collect();
         let limit = limit.saturating_add(chosen.len());
+
         let mut served = Vec::new();
         let mut queues: VecDeque<(&AccountId, u64)> = VecDeque::new();
         let may_offer =
             |own: &AccountQueue, nonce: u64| !is_frozen || own.first_exempt(nonce).is_some();
+
         // Filter first, so that a pool of frozen transactions causes no reads of the state.
         let is_eligible = |account: &&AccountId| {
             self.accounts
@@ -39,6 +41,8 @@ impl Mempool {
                 .is_some_and(|own| account.scope().is_none() && may_offer(own, 0))
         };
         let mut turns = self.turns.values().filter(is_eligible);
+
+        // Give each account one turn, and then continue with those that may have more.
         while chosen.len() < limit {
             let next = turns.next().map(|account| {
                 served.push(*account);
@@ -47,6 +51,7 @@ impl Mempool {
             let Some((account, nonce)) = next.or_else(|| queues.pop_front()) else {
                 break;
             };
+
             let own = self
                 .accounts
                 .get(account)
@@ -56,6 +61,7 @@ impl Mempool {
                 queues.push_back((account, nonce.saturating_add(1)));
             }
         }
+
         if turns.next().is_none() {
             // Every account was served. Rotate by one so that a different account starts next time.
             served.truncate(usize::from(!chosen.is_empty()));
@@ -63,6 +69,7 @@ impl Mempool {
         for account in served {
             self.give_turn(account, Urgency::None);
         }
+
         if is_frozen {
             chosen.extend(self.blocked_exempt(&chosen));
         }

@@ -88,6 +88,7 @@ pub fn recover_alone(
         .certified_state(tip.height)?
         .filter(|(_, commitment)| commitment.state_root == tip.state_root);
     let base = base.ok_or(RecoverAloneError::NotCertified(tip.height))?;
+
     let mut state = Overlay::new(store.clone());
     let retained = if query::validator_set(store)?
         .get(me)
@@ -103,6 +104,7 @@ pub fn recover_alone(
         .iter()
         .map(|kept| BlockResult::of(&kept.stored.certificate))
         .collect();
+
     // A retained block may have taken the signer's authority, so check the state after those blocks
     // too.
     let recovery = if query::network_kind(store)?.is_membership_closed() {
@@ -129,6 +131,7 @@ pub fn recover_alone(
             account_key,
         )?)
     };
+
     let blocks: Vec<FinalBlock<'_>> = retained.iter().map(final_block).collect();
     store.write_recovery(&blocks, &recovery, changes_of(&state, &recovery)?)?;
     Ok(retained)
@@ -153,6 +156,7 @@ fn sign_restart(
             })
             .collect(),
     );
+
     let epoch = query::epoch(state)?;
     let terms = RestartTerms {
         context: query::context(state)?,
@@ -171,6 +175,7 @@ fn sign_restart(
         statements: Hash::ZERO,
         valid_until: TimeMs(0),
     };
+
     let signature = operator_key.sign(terms.signing_hash().as_bytes());
     Ok(SignedRestartTerms {
         terms,

@@ -72,6 +72,7 @@ impl SignedRestart {
         let mut commitment = store
             .certified_state(base)?
             .map(|(_, commitment)| commitment);
+
         for (block, _) in command.lacking((tip.height, tip.block))? {
             let height = block.header.height;
             let done = execute(&state, &block)
@@ -79,6 +80,7 @@ impl SignedRestart {
             commitment = Some(done.commitment);
             state.push(Arc::new(done.changes));
         }
+
         let built = commitment
             .map(|commitment| OperatorsProof::build(&state, commitment))
             .transpose()?;
@@ -93,6 +95,7 @@ impl SignedRestart {
             base,
             own: tip.height,
         })?;
+
         Ok(Self {
             command,
             operators,
@@ -175,6 +178,7 @@ fn rehearse(
         halted,
         now,
     };
+
     let kept = match signatures {
         Signatures::Required => signed.check(&node)?,
         Signatures::Pending => signed.check_content(&node)?,
@@ -199,6 +203,7 @@ fn rehearse(
         if own != voted {
             return Err(ApplyRestartError::Diverged { height, own, voted });
         }
+
         let stored = StoredBlock {
             block,
             certificate,

@@ -155,6 +155,7 @@ fn draft<F: SignFile>(
         height: tip.height,
     };
     let voted = sign_log.last(Phase::First);
+
     // No other statement could replace that of the only validator. A node that has its lost blocks
     // asks its owner.
     if voted > Some(here) && store.fence()?.is_some() && query::validator_set(store)?.len() > 1 {
@@ -171,6 +172,7 @@ fn draft<F: SignFile>(
     for (_, vote) in &votes {
         sign_log.check(VoteKey::of(vote), vote.signing_hash())?;
     }
+
     // A power loss can leave a closed round without the stored statement, which is then made again.
     if voted_height != END_OF_ROUND {
         sign_log.check(
@@ -200,6 +202,7 @@ pub(super) fn unfinal(
     let from = store
         .final_position()?
         .map_or(0, |at| at.index.saturating_add(1));
+
     let mut overlay = Overlay::new(store.clone());
     let mut found = Vec::new();
     let logged = log
@@ -213,6 +216,7 @@ pub(super) fn unfinal(
             // Skip duplicates and blocks that do not extend the chain, as a running validator does.
             Err(_) => continue,
         };
+
         let Header {
             epoch,
             round,
@@ -224,6 +228,7 @@ pub(super) fn unfinal(
         if time > latest && height > voted {
             break;
         }
+
         overlay.push(Arc::new(execution.changes));
         let vote = Vote {
             phase: Phase::First,

@@ -60,23 +60,21 @@ impl SignedStatement {
         let Some(seat) = validators.get(said.node) else {
             return false;
         };
-        let own = |vote: &SignedVote, block: &Block| {
-            let of = &vote.vote;
-            let place = (of.phase, of.context, of.epoch, of.round, of.validator);
-            place
-                == (
-                    Phase::First,
-                    said.context,
-                    said.epoch,
-                    said.round,
-                    said.node,
-                )
-                && (of.height, of.block, of.parent)
-                    == (block.header.height, block.id(), block.header.parent)
-                && vote.is_signed_by(&seat.key)
-        };
+
         verify(&seat.key, said.signing_hash().as_bytes(), &self.signature)
             && said.tail.len() <= MAX_UNFINAL
-            && said.tail.iter().all(|one| own(&one.vote, &one.block))
+            && said.tail.iter().all(|one| {
+                self.is_own_vote(&one.vote, &one.block) && one.vote.is_signed_by(&seat.key)
+            })
+    }
+
+    /// Returns whether `signed` is a vote for `block` by this statement's validator, in its round.
+    fn is_own_vote(&self, signed: &SignedVote, block: &Block) -> bool {
+        let said = &self.statement;
+        let vote = &signed.vote;
+        let header = &block.header;
+        (vote.phase, vote.validator) == (Phase::First, said.node)
+            && (vote.context, vote.epoch, vote.round) == (said.context, said.epoch, said.round)
+            && (vote.height, vote.block, vote.parent) == (header.height, block.id(), header.parent)
     }
 }

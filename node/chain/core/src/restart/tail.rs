@@ -43,6 +43,8 @@ pub(super) fn kept(
                 .or_default()
                 .push(*vote);
         }
+
+        // A result may have been certified if the votes against it leave enough for a quorum.
         let mut possible = votes
             .into_iter()
             .filter(|(_, own)| voters.saturating_sub(cast.len() - own.len()) >= quorum);
@@ -53,6 +55,7 @@ pub(super) fn kept(
         if possible.next().is_some() {
             return Err(height);
         }
+
         kept.push((
             block.clone(),
             Certificate::assemble(&own).map_err(|_| height)?,

@@ -138,6 +138,7 @@ impl LedgerStore {
                 });
                 break;
             }
+
             if block.as_ref().map(|stored| stored.block.header.height) != Some(height) {
                 block = self.block(height)?;
             }

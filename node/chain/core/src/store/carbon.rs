@@ -98,6 +98,7 @@ impl LedgerStore {
             &rollup_key(from.next()),
             PAGE_ROLLUPS,
         )?;
+
         // A page must not end with the newest rollup, which may grow before the next request.
         let has_more = rollups.len() == PAGE_ROLLUPS.entries;
         rollups.truncate(PAGE_ROLLUPS.entries - 1);
@@ -107,6 +108,7 @@ impl LedgerStore {
         if has_more {
             return Ok(page);
         }
+
         let blocks = self.kv.scan_prefix(
             Table::Blocks,
             &[BLOCK_PREFIX],
@@ -118,6 +120,7 @@ impl LedgerStore {
                 .next
                 .max(query::tip(self).map_err(bad_state)?.height.next());
         }
+
         let rows_max = page.sums.len() + PAGE_ROWS;
         for (_, bytes) in &blocks {
             let stored: StoredBlock = decode(bytes, STORED_BLOCK_BYTES_MAX)
@@ -143,6 +146,7 @@ impl LedgerStore {
         let Some(first) = blocks.first() else {
             return Ok(added_bytes);
         };
+
         let hour = hour_of(first);
         let newest_key = rollup_key(self.pruned_below()?);
         let newest = self
@@ -160,6 +164,7 @@ impl LedgerStore {
             }
             _ => CarbonRange::new(first.block.header.height, CarbonReport::default()),
         };
+
         let mut hour_keys: BTreeMap<Share, BTreeSet<UseKey>> = BTreeMap::new();
         for row in rollup.sums.rows().filter(|row| row.key.hour == hour) {
             hour_keys
@@ -167,6 +172,7 @@ impl LedgerStore {
                 .or_default()
                 .insert(row.key);
         }
+
         for stored in blocks {
             let mut sums = CarbonReport::default();
             sums.add_block(self, &stored.block, &stored.outcomes)
@@ -189,6 +195,7 @@ impl LedgerStore {
             rollup.counted_blocks += u64::from(is_complete);
             rollup.next = stored.block.header.height.next();
         }
+
         batch.put(Table::Blocks, rollup_key(rollup.next), encode(&rollup));
         Ok(added_bytes)
     }
@@ -214,12 +221,14 @@ impl LedgerStore {
         let Some((key, bytes)) = found else {
             return Ok(0);
         };
+
         let rollup = decode_rollup(&bytes)?;
         let deleted = rollup.sums.rows().filter(|row| is_deleted(&row.key));
         let freed_bytes: u64 = deleted.map(|row| row_bytes(&row)).sum();
         if freed_bytes == 0 {
             return Ok(0);
         }
+
         let sums = rollup.sums.only(|row_key| !is_deleted(row_key));
         if sums == CarbonReport::default() {
             batch.delete(Table::Blocks, key);

@@ -30,6 +30,8 @@ impl LedgerStore {
             },
         )?;
         misc.retain(|(key, _)| key.as_slice() != POSITION_KEY);
+
+        // The commit lock is needed only until the database has frozen its view.
         let mut copied = Err(E::from(StoreError::Closed));
         self.kv.frozen(Table::State, &mut |scan| {
             drop(commit_lock.take());
@@ -37,6 +39,7 @@ impl LedgerStore {
                 emit(&encode(&height)).and_then(|()| copy_table(Table::State, scan, &mut *emit));
         });
         copied?;
+
         for rows in misc.chunks(STATE_PAGE) {
             emit(&page(Table::Misc, rows))?;
         }

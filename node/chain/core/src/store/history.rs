@@ -156,6 +156,7 @@ impl LedgerStore {
         let Some(last) = blocks.last() else {
             return Ok(());
         };
+
         let shares = self.shares()?;
         let mut sizes = self.kept_sizes()?;
         let mut keep = |batch: &mut WriteBatch, share: Share, entries: Entries, row_bytes: u64| {
@@ -167,6 +168,7 @@ impl LedgerStore {
                 batch.put(Table::Blocks, key, value);
             }
         };
+
         for (stored, indexes) in blocks
             .iter()
             .zip(own)
@@ -181,6 +183,7 @@ impl LedgerStore {
                 keep(batch, share, entries, 0);
             }
         }
+
         for stored in blocks {
             let height = stored.block.header.height;
             for step in [Step::START, Step::END] {
@@ -193,6 +196,7 @@ impl LedgerStore {
                 }
             }
         }
+
         let carbon = Kept::Carbon {
             height: last.block.header.height,
             hour: hour_of(last),
@@ -222,11 +226,13 @@ impl LedgerStore {
         if share_to_trim(&sizes, bytes_max).is_none() {
             return Ok(false);
         }
+
         let shares = self.shares()?;
         for _ in 0..TRIM_STEPS {
             let Some((share, bytes)) = share_to_trim(&sizes, bytes_max) else {
                 break;
             };
+
             let mut batch = WriteBatch::new();
             // A size without entries is dropped, so that trimming always ends.
             let freed_bytes = self
@@ -235,6 +241,7 @@ impl LedgerStore {
             sizes.insert(share, bytes.saturating_sub(freed_bytes));
             sizes.retain(|_, left| *left > 0);
             batch.put(Table::Blocks, SIZES_KEY.to_vec(), encode(&sizes));
+
             let _writing = self.commit.write();
             self.kv.write(&batch)?;
             self.growth_bytes
@@ -260,6 +267,7 @@ impl LedgerStore {
         };
         let oldest: Kept = decode(bytes, bytes.len())
             .map_err(|error| corrupt("an entry of the history", &error))?;
+
         let mut row_bytes = 0;
         match oldest {
             Kept::Step { height, step } => {
@@ -272,6 +280,7 @@ impl LedgerStore {
                 })?;
             }
         }
+
         let freed_bytes = size_of_entries(&entries) + row_bytes;
         for (key, _) in entries {
             batch.delete(Table::Blocks, key);
@@ -313,6 +322,7 @@ fn receipts(stored: &StoredBlock, indexes: &[usize]) -> Vec<(Step, Receipt)> {
         .collect();
     let transaction_tree = ListTree::new(&transaction_leaves);
     let outcome_tree = ListTree::new(&outcome_leaves);
+
     let build = |index: usize| {
         let receipt = Receipt {
             transaction: transactions.get(index)?.clone(),

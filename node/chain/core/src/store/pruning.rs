@@ -120,6 +120,7 @@ impl LedgerStore {
         let Some((retention_ms, tip)) = self.retention_ms.zip(self.final_tip()?) else {
             return Ok(false);
         };
+
         let mut surplus_bytes = self
             .stored_block_bytes()?
             .saturating_sub(self.retained_bytes_max);
@@ -145,6 +146,7 @@ impl LedgerStore {
             {
                 break;
             }
+
             let listed = entries.writes().len();
             list_entries(&mut entries, &stored);
             surplus_bytes = surplus_bytes
@@ -154,16 +156,19 @@ impl LedgerStore {
         let Some(next) = expired.last().map(|last| last.block.header.height.next()) else {
             return Ok(false);
         };
+
         let mut own_transactions = Vec::new();
         for stored in &expired {
             own_transactions.push(self.own_transactions(stored, own)?);
         }
+
         let mut batch = WriteBatch::new();
         for (key, _) in block_entries(entries.writes()) {
             batch.delete(Table::Blocks, key.to_vec());
         }
         // This follows the deletions, because it writes some of the index entries again.
         self.keep_history(&mut batch, &expired, &own_transactions)?;
+
         let first_kept = self.block(next)?;
         let children = expired.iter().skip(1).chain(&first_kept);
         for (parent, child) in expired.iter().zip(children) {
@@ -176,6 +181,7 @@ impl LedgerStore {
             }
         }
         batch.put(Table::Misc, PRUNED_BELOW_KEY.to_vec(), encode(&next));
+
         // A carbon report must see either a block or its rollup.
         let _writing = self.commit.write();
         self.kv.write(&batch)?;

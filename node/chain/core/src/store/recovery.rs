@@ -67,12 +67,14 @@ impl LedgerStore {
                 &FinalTip::of(&block.stored.block.header, &block.stored.certificate),
             );
         }
+
         all.extend(changes);
         put_changes(&mut batch, &all);
         put_set_change(&mut batch, recovery);
         // This node has signed nothing in the new round.
         batch.delete(Table::Misc, super::FENCE_KEY.to_vec());
         batch.delete(Table::Misc, POSITION_KEY.to_vec());
+
         let _writing = self.commit.write();
         self.undo
             .without_readers(|| self.cache.change(&all, || self.kv.write(&batch)))

@@ -49,6 +49,7 @@ impl LedgerStore {
                 first_epoch: Epoch(0),
             });
         }
+
         let round = query::tip(self)
             .map_err(|error| StoreError::Corrupt {
                 reason: error.to_string(),
