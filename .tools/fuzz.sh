@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Fuzzes the decoders with libFuzzer (ADR 0026).
+# Fuzzes the decoders with libFuzzer. See tests/fuzz/README.md.
 #
 #   .tools/fuzz.sh [MINUTES [TARGET ...]]   fuzzes for MINUTES in total (default 10); all targets by default
 #   .tools/fuzz.sh corpus                   regenerates the seed corpus in tests/fuzz/corpus

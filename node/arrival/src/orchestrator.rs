@@ -593,7 +593,7 @@ fn check_times(event: &SignedEvent, now: &Now) -> Result<(), EventError> {
     }
 
     let ahead_us = event.target.since_us(now.mesh);
-    // An event with side effects must not have a past target time (ADR 0007).
+    // An event with side effects must not have a past target time (ADR 0008).
     let age_max_us = if event.strategy == Strategy::AtOnce && !event.effects {
         AT_ONCE_AGE_MAX_US
     } else {

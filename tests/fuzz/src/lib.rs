@@ -9,7 +9,7 @@
 //! checked against the fixed chain in [`world`].
 //!
 //! Decoders that are private to large crates are included with `#[path]`. This avoids building
-//! libp2p and RocksDB here, and no crate has to make its internals public (ADR 0026).
+//! libp2p and RocksDB here, and no crate has to make its internals public.
 
 #[allow(clippy::new_without_default)]
 #[path = "../../../ledger/tests/it/common/mod.rs"]

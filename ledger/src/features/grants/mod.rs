@@ -1,5 +1,5 @@
 //! Starter grants: treasury funds that let a new host pay transaction fees before it has a balance
-//! (ADR 0048).
+//! (ADR 0042).
 
 mod record;
 

@@ -74,7 +74,7 @@ impl AgentSlot {
     }
 
     /// Grants permission to release. The grant is ignored after the target time, because side
-    /// effects must never happen late (ADR 0007).
+    /// effects must never happen late (ADR 0008).
     pub fn grant(&mut self, now: LocalTimeUs) {
         self.may_release |= now <= self.target && self.is_open();
     }
