@@ -67,6 +67,7 @@ impl EventLog {
             tracing::info!(kind = kind.name(), subject, state, reason, "state changed");
         }
         self.metrics.health.count_change(kind.name());
+
         let mut changes = self.changes.lock();
         let sequence = changes.front().map_or(1, |newest| newest.sequence + 1);
         changes.push_front(Change {
@@ -78,6 +79,8 @@ impl EventLog {
             reason,
             is_warning,
         });
+
+        // Limit each kind separately, so that a frequent kind cannot push out the others.
         let mut of_kind = 0;
         changes.retain(|change| {
             of_kind += usize::from(change.kind == kind);

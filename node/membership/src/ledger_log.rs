@@ -80,6 +80,7 @@ impl Participants {
                 format!("{name} {what}"),
             );
         };
+
         for node in self
             .members
             .keys()

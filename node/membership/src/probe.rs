@@ -100,16 +100,19 @@ async fn probe(context: &ChainContext, address: &str) -> io::Result<Probe> {
             clock_ahead_ms: Err(ProbeFailure::Malformed),
         });
     };
+
     // Use a fresh key. With this node's key, the peer would treat the probe as a duplicate
     // connection.
     let mut config =
         mesh30k_p2p::Config::new(network_name(context), Keypair::generate_ed25519(), 0);
     config.wanted_peers = 0;
     let (control, mut events) = mesh30k_p2p::spawn(config).map_err(io::Error::other)?;
+
     let call = async {
         let started = Instant::now();
         let socket = target.connect().await?;
         let peer = greet(&control, &mut events, socket, started.elapsed()).await?;
+
         if target.peer.is_some_and(|meant| meant != peer) {
             return Err(ProbeFailure::OtherKey);
         }
@@ -118,6 +121,7 @@ async fn probe(context: &ChainContext, address: &str) -> io::Result<Probe> {
         }
         Ok(clock_ahead_ms(&control, context, peer).await)
     };
+
     let clock_ahead_ms = call.await;
     Ok(Probe {
         place: target.place,
@@ -156,6 +160,7 @@ impl Target {
             Protocol::Dns6(name) => (name.into_owned(), Some(true)),
             _ => return None,
         };
+
         let Protocol::Tcp(port) = parts.next()? else {
             return None;
         };
@@ -166,6 +171,7 @@ impl Target {
                 None
             }
         });
+
         Some(Self {
             place: format!("{host}:{port}"),
             is_ipv6,
@@ -179,6 +185,7 @@ impl Target {
             .await
             .ok()
             .and_then(Result::ok);
+
         let is_meant = |socket: &SocketAddr| {
             self.is_ipv6
                 .is_none_or(|is_ipv6| is_ipv6 == socket.is_ipv6())
@@ -191,6 +198,7 @@ impl Target {
         let attempts: Vec<_> = sockets
             .map(|socket| Box::pin(connect_tcp(socket)))
             .collect();
+
         if attempts.is_empty() {
             return Err(ProbeFailure::Unresolved);
         }
@@ -229,6 +237,7 @@ async fn greet(
     let Ok(Ok(())) = timeout(limit, control.dial(address)).await else {
         return Err(ProbeFailure::NoNode);
     };
+
     let greeting = async {
         loop {
             match events.recv().await.ok_or(ProbeFailure::HungUp)? {

@@ -94,6 +94,7 @@ impl Tunnels {
         let (peer, lease) = self.lease::<R>(member)?;
         let lost =
             |error: io::Error| Failure::unavailable(format!("the connection was lost ({error})"));
+
         let setup = async {
             let mut stream = self.open_stream(peer, R::LANE).await?;
             write_frame(&mut stream, &encode(route))
@@ -104,6 +105,7 @@ impl Tunnels {
             decision.map_err(|refusal| refusal.claimed_by_peer(false))?;
             Ok::<_, Failure>(Tunnel { stream, lease })
         };
+
         let silent = |_| {
             Failure::unavailable(format!(
                 "it did not answer within {} s",
@@ -203,6 +205,7 @@ impl<R: Route> Listener<R> {
             let Ok((_, lease)) = self.tunnels.lease::<R>(member) else {
                 continue;
             };
+
             let handle = handle.clone();
             let served = async move {
                 let mut stream = timeout(SETUP_TIMEOUT, pending.confirm()).await??;

@@ -30,6 +30,7 @@ pub(crate) fn is_outdated(ledger: &LedgerHandle) -> Result<bool, StateError> {
                 query::member(state, node)?.is_some_and(|member| member.validator_key != own_key)
             );
         }
+
         let mut seats = query::pending_seats(state)?
             .unwrap_or_default()
             .requested(&query::next_validator_set(state)?);
@@ -48,6 +49,7 @@ pub(crate) async fn publish(ledger: &LedgerHandle) {
         if is_outdated != Ok(true) || ledger.reader().store().fence() != Ok(None) {
             continue;
         }
+
         let op = Operation::RotateKey(ledger.wallet().validator_key_rotation());
         match ledger.wallet().execute(op, |_| {}).await {
             Ok(executed) if executed.outcome.is_executed() => {

@@ -239,6 +239,7 @@ pub fn table() -> String {
         "| message | sender | max size | per minute | concurrent | cost per message |\n\
          |---|---|---:|---:|---:|---|\n"
             .to_owned();
+
     for Rule {
         quota:
             RateLimit {
@@ -260,6 +261,7 @@ pub fn table() -> String {
             size(*bytes_max)
         );
     }
+
     for RouteClass {
         prefixes,
         at_once,

@@ -70,6 +70,7 @@ impl Roster {
             roster.set_node(record);
         }
         roster.next_node = query::globals(state)?.counters.next_node;
+
         let mut from = AgentId(0);
         loop {
             let page = query::agents(state, from, PAGE)?;
@@ -79,6 +80,7 @@ impl Roster {
                 roster.agents.insert(agent.id, agent);
             }
         }
+
         for sector in query::sectors(state)? {
             for cluster in query::clusters(state, sector.id)? {
                 roster.clusters.insert(cluster.id, cluster);
@@ -93,6 +95,7 @@ impl Roster {
     #[must_use]
     pub fn with(&self, changes: &TopologyChanges) -> Self {
         let mut roster = self.clone();
+
         for id in &changes.removed_nodes {
             if let Some(node) = roster.nodes.remove(id) {
                 roster.by_peer.remove(&node.peer);
@@ -102,6 +105,7 @@ impl Roster {
         for id in &changes.removed_agents {
             roster.agents.remove(id);
         }
+
         for record in &changes.nodes {
             roster.set_node(record.clone());
         }

@@ -200,10 +200,12 @@ impl MeshClock {
             wall_offset_us: Some(wall_offset_us),
             ..before
         };
+
         let jump_us = reading
             .mesh_time(at.0)
             .since_us(before.rebased(wall_offset_us).mesh_time(at.0));
         let corrected_us = before.corrected_us.saturating_add(jump_us);
+
         self.reading.store(Arc::new(ClockReading {
             corrected_us,
             ..reading
@@ -226,6 +228,7 @@ pub(crate) async fn run(
     let mut was_ordinary = false;
     let mut offset_us = wall_offset_us();
     let mut own_us = debounced_ahead_us();
+
     loop {
         let before_us = std::mem::replace(&mut offset_us, wall_offset_us());
         if let Some(by_us) = step_us(before_us, offset_us) {
@@ -233,24 +236,29 @@ pub(crate) async fn run(
             sources.on_local_step(by_us);
             in_flight.clear();
         }
+
         let is_ordinary = post.roster().hubs().is_ordinary();
         // The other clocks may have been set together with this machine's, so do not wait for the
         // next exchanges.
         let own_before_us = std::mem::replace(&mut own_us, debounced_ahead_us());
         let was_set = step_us(own_before_us, own_us).is_some();
+
         sources.set_own_offset(own_us);
         if std::mem::replace(&mut was_ordinary, is_ordinary) != is_ordinary || was_set {
             sources.clear();
             in_flight.clear();
         }
-        match if is_ordinary {
+
+        let nodes = if is_ordinary {
             Ok(hubs_of(me, post))
         } else {
             ledger.validators()
-        } {
+        };
+        match nodes {
             Ok(nodes) => sources.set_sources(nodes),
             Err(error) => tracing::warn!(%error, "cannot read the validator set from the ledger"),
         }
+
         let now = monotonic();
         if ledger.follows_mesh_time() {
             sources.set_last_block(ledger.finals().borrow().time);
@@ -265,9 +273,11 @@ pub(crate) async fn run(
             }
             post.clock().set(median, offset_us);
         }
+
         for node in sources.take_due(now) {
             in_flight.push(async move { (node, exchange(post, node, is_ordinary).await) });
         }
+
         let gap_ms = sources
             .next_due()
             .map_or(REFRESH_MS, |due| due.since_ms(now).min(REFRESH_MS));

@@ -99,6 +99,7 @@ impl MeshTransport {
         // time.
         let _ = getrandom::fill(&mut seed);
         let sealer = EnvelopeCodec::new(&parts.context, parts.me, u32::from_le_bytes(seed));
+
         let inner = Inner {
             me: parts.me,
             context: parts.context,
@@ -204,12 +205,14 @@ impl MeshTransport {
             }
             return;
         }
+
         let Some(peer) = self.0.roster.load().peer_of(target) else {
             return;
         };
         let Some(bytes) = self.seal(encode(&ControlMessage::Notice(notice)), NOTICE_TTL_US) else {
             return;
         };
+
         match self.0.control.notify(peer, lanes::CONTROL, bytes) {
             Ok(()) | Err(NotifyError::Closed) => {}
             Err(error) => {

@@ -75,8 +75,10 @@ impl AttestationScheduler {
         self.words.retain(|sector, _| sealed.contains_key(sector));
         self.last_done
             .retain(|sector, _| sealed.contains_key(sector));
+
         let mut due = Vec::new();
         for (sector, seal) in sealed {
+            // A new period replaces the duty of the previous one.
             let fresh = seal.filter(|seal| Some(seal.period) == Self::period(now));
             let kept = self.words.entry(*sector).or_default();
             if kept.as_ref().map(|word| word.anchor.period) != fresh.map(|seal| seal.period) {
@@ -85,6 +87,7 @@ impl AttestationScheduler {
                     AttestationDuty::new(*sector, seal, first_try(me, *sector, seal.period, now))
                 });
             }
+
             let Some(word) = kept else { continue };
             if word.settle(self.me, now, view) {
                 self.last_done.insert(*sector, now);
@@ -124,6 +127,7 @@ impl AttestationScheduler {
                 ),
             }
         };
+
         self.words.iter().map(row).collect()
     }
 }
@@ -154,18 +158,21 @@ impl AttestationDuty {
         if self.own_attestation.is_some() && self.anchored.is_some() {
             return false;
         }
+
         let record = view
             .words(self.anchor.period, self.anchor.sector)
             .unwrap_or_default();
         self.anchored = record.anchored;
         let before = self.own_attestation;
         self.own_attestation = record.reports.get(&me).copied();
+
         if self.own_attestation.is_some() {
             self.progress.done();
         } else if before.is_some() {
             // The ledger drops the open attestations when one of their voters loses its seat.
             self.progress = RetryState::waiting(now);
         }
+
         before.is_none() && self.own_attestation.is_some() && self.progress.tries > 0
     }
 
@@ -196,6 +203,7 @@ fn first_try(me: NodeId, sector: SectorId, period: u64, now: TimeMs) -> TimeMs {
     let seed = u64::from_le_bytes(*seed.as_bytes().first_chunk::<8>().unwrap_or(&[0; 8]));
     let spread = |span_ms: u64| seed.checked_rem(span_ms).unwrap_or(0);
     let planned = end_of_period(period).plus_ms(SETTLE_MS.saturating_add(spread(JITTER_MS)));
+
     // A voter that was down first needs time to learn which nodes are alive.
     if planned < now {
         now.plus_ms(SETTLE_MS.saturating_add(spread(LATE_JITTER_MS)))

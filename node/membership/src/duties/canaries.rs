@@ -85,18 +85,23 @@ impl CanaryScheduler {
                 let Some(own_report) = reports.0.get(&self.me) else {
                     continue;
                 };
+
                 let mut duty = before
                     .remove(&(proposal, sector))
                     .unwrap_or_else(|| ReportDuty {
                         coordinators: BTreeSet::new(),
                         progress: RetryState::waiting(record.ends_at().plus_ms(SETTLE_MS)),
                     });
+
                 duty.coordinators.extend(coordinator_of(sector));
                 duty.coordinators
                     .retain(|node| reports.0.contains_key(node));
                 if own_report.is_some() {
                     duty.progress.done();
                 }
+
+                // The measurement is not known yet, so a placeholder checks whether the fee can be
+                // paid.
                 let any_report = ReportCanary {
                     proposal,
                     sector,
@@ -119,6 +124,7 @@ impl CanaryScheduler {
                         accepts_gaps,
                     });
                 }
+
                 self.duties.insert((proposal, sector), duty);
             }
         }

@@ -113,6 +113,7 @@ impl KeyRotationScheduler {
         let newest = self
             .newest
             .insert(kept.unwrap_or_else(|| Newest::of(generation, now)));
+
         for index in newest.agents.len()..hosted.agents.len() {
             newest.agents.push(
                 generation
@@ -120,12 +121,14 @@ impl KeyRotationScheduler {
                     .public(),
             );
         }
+
         let mut missing = newest.missing(hosted);
         if missing.len() < newest.missing {
             // Reset the retry count whenever an attempt makes progress.
             newest.progress = RetryState::waiting(now);
         }
         newest.missing = missing.len();
+
         let Some(first) = missing.first() else {
             newest.progress = RetryState::waiting(now);
             return Vec::new();
@@ -150,6 +153,7 @@ impl KeyRotationScheduler {
         } else {
             format!("{} of {all} keys are not on the ledger yet", newest.missing)
         };
+
         Some(DutyRow {
             duty: Duty::Keys,
             subject: format!("generation {}", newest.number),

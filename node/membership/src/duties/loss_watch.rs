@@ -33,6 +33,7 @@ impl LossWatch {
         delay_ms: u64,
         missing: impl IntoIterator<Item = NodeId>,
     ) {
+        // At a start or after a pause, forget what is known and use a longer delay.
         let is_running = self
             .observed
             .replace(now)
@@ -42,16 +43,13 @@ impl LossWatch {
         } else {
             delay_ms.saturating_mul(RESTART_FACTOR)
         });
-        let known = |node: NodeId| {
-            if is_running {
-                self.lost_from.get(&node).copied()
-            } else {
-                None
-            }
-        };
+
+        if !is_running {
+            self.lost_from.clear();
+        }
         self.lost_from = missing
             .into_iter()
-            .map(|node| (node, known(node).unwrap_or(deadline)))
+            .map(|node| (node, self.lost_from.get(&node).copied().unwrap_or(deadline)))
             .collect();
         self.reported
             .retain(|_, (_, at)| now.since_ms(*at) < REPEAT_MS);
@@ -64,6 +62,7 @@ impl LossWatch {
         if lost.is_empty() || lost.len() < sector.fatal_losses() {
             return None;
         }
+
         let report = ReportLostSector {
             sector: sector.id,
             generation: sector.generation,
@@ -76,6 +75,7 @@ impl LossWatch {
         {
             return None;
         }
+
         self.reported.insert(sector.id, (report.clone(), now));
         Some(report)
     }

@@ -29,6 +29,7 @@ pub(super) async fn run(parts: &DutyParts) {
             .reader()
             .read(|state| query::parameter(state, Parameter::SectorLostAfterMs));
         let delay_ms = delay.inspect_err(unreadable).unwrap_or(u64::MAX);
+
         let submit = |report: ReportLostSector| {
             tracing::warn!(sector = %report.sector, lost = ?report.lost, "sector has lost its quorum; reporting it");
             submit_operation(
@@ -37,6 +38,7 @@ pub(super) async fn run(parts: &DutyParts) {
             )
         };
         futures::future::join_all(due(parts, &mut watch, delay_ms).into_iter().map(submit)).await;
+
         shared_tick::sleep(POLL_INTERVAL.min(Duration::from_millis(delay_ms / POLLS_PER_DELAY)))
             .await;
     }
@@ -49,6 +51,7 @@ fn due(parts: &DutyParts, watch: &mut LossWatch, delay_ms: u64) -> Vec<ReportLos
         *watch = LossWatch::default();
         return Vec::new();
     }
+
     let roster = parts.sectors.post().roster().load();
     let now = clock::monotonic();
     let voters = roster
@@ -57,10 +60,13 @@ fn due(parts: &DutyParts, watch: &mut LossWatch, delay_ms: u64) -> Vec<ReportLos
         .flat_map(|sector| &sector.voters)
         .copied();
     watch.observe(now, delay_ms, voters.filter(|voter| !post.reaches(*voter)));
+
+    // A validator that is behind or cannot make blocks keeps watching, but does not report.
     let is_behind = status.ordered_height.0.saturating_sub(status.tip.height.0) > LAG_MAX_BLOCKS;
     if is_behind || status.leader.is_none() || status.halted.is_some() {
         return Vec::new();
     }
+
     roster
         .sectors
         .values()

@@ -44,6 +44,7 @@ impl OracleView {
         if !has_term || query::jail(state, account)?.is_some_and(|jail| jail.is_in_force(now)) {
             return Ok(Self::default());
         }
+
         let mut view = Self {
             alerts: grid.disasters(now),
             ..Self::default()
@@ -58,6 +59,7 @@ impl OracleView {
                     .map(|report| (feed.zone, report.at)),
             );
         }
+
         for (region, record) in query::emergencies(state)? {
             for (kind, emergency) in record.0 {
                 view.signalled.extend(
@@ -85,6 +87,7 @@ impl OracleView {
                 Operation::ReportIntensity(report),
             ))
         });
+
         let signals = signals(now, &self.alerts, &self.signalled)
             .into_iter()
             .map(|signal| {
@@ -124,6 +127,7 @@ impl OracleScheduler {
     ) -> Vec<(Duty, Operation)> {
         let wanted = view.wanted(now);
         self.view = view;
+
         // New data does not reset the retry count, because every rejected attempt costs a fee. Time
         // does.
         self.pending.retain(|subject, (began, retry)| {
@@ -131,6 +135,7 @@ impl OracleScheduler {
                 retry.state == DutyState::Abandoned && now.since_ms(*began) >= FRESH_MS;
             wanted.contains_key(subject) && !may_restart
         });
+
         let due = wanted.into_iter().filter(|(subject, op)| {
             let (_, retry) = self
                 .pending
@@ -153,6 +158,7 @@ impl OracleScheduler {
             .keys()
             .copied()
             .filter(|(duty, ..)| *duty == Duty::Emergency);
+
         let row = |(duty, zone, kind): Subject| {
             let retry = self
                 .pending
@@ -182,6 +188,7 @@ impl OracleScheduler {
                 note: note.to_owned(),
             }
         };
+
         zones.chain(signals).map(row).collect()
     }
 }

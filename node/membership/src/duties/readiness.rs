@@ -25,6 +25,7 @@ pub(super) async fn run(ledger: &LedgerHandle) {
         if is_awaited.inspect_err(unreadable) != Ok(true) {
             continue;
         }
+
         if !can_vote(ledger) {
             tracing::warn!(
                 rate_limited = true,
@@ -32,6 +33,7 @@ pub(super) async fn run(ledger: &LedgerHandle) {
             );
             continue;
         }
+
         match wallet
             .execute(Operation::SignalReady(wallet.readiness_signal()), |_| {})
             .await

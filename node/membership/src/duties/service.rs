@@ -95,6 +95,7 @@ pub fn start(parts: DutyParts) -> DutyHandle {
     let account = parts.ledger.wallet().account();
     let handle = DutyHandle(Arc::new(Mutex::new(Schedulers::new(&parts))));
     let parts = Arc::new(parts);
+
     spawn_restarted("lost-sectors", Arc::clone(&parts), |parts| {
         Box::pin(async move {
             parts
@@ -119,6 +120,7 @@ pub fn start(parts: DutyParts) -> DutyHandle {
                 .await;
         })
     });
+
     let service = Service {
         parts,
         account,
@@ -191,6 +193,7 @@ impl Service {
             .flat_map(|sector| voters(&roster, sector))
             .copied();
         let missing = fellows.filter(|node| is_agentless(node) && !post.reaches(*node));
+
         for peer in self
             .absences
             .note(clock::monotonic(), missing)
@@ -207,6 +210,7 @@ impl Service {
         let oracle = self.oracle_view(now);
         let ledger = &self.parts.ledger;
         let mut schedulers = self.handle.schedulers();
+
         let mut due: Vec<_> = schedulers
             .anchors
             .due(
@@ -221,6 +225,7 @@ impl Service {
             .into_iter()
             .map(|anchor| (Duty::Attestation, Operation::AttestSector(anchor)))
             .collect();
+
         if let Some(view) = oracle {
             due.extend(
                 schedulers
@@ -228,6 +233,7 @@ impl Service {
                     .due(now, view, |op| ledger.wallet().can_pay(op.clone())),
             );
         }
+
         let rotations = self.rotations(now, &mut schedulers.keys);
         due.extend(
             rotations
@@ -250,6 +256,7 @@ impl Service {
         else {
             return;
         };
+
         let due = self.handle.schedulers().canaries.due(
             sectors.post().now().to_ms(),
             &running,
@@ -261,6 +268,7 @@ impl Service {
             },
             |report| ledger.wallet().can_pay(Operation::ReportCanary(report)),
         );
+
         let submit = |due: DueReport| async move {
             let (counts, is_complete) = sectors
                 .slis()
@@ -281,6 +289,7 @@ impl Service {
         let Some(node) = roster.nodes.get(&self.parts.me) else {
             return Vec::new();
         };
+
         let agents = roster
             .hosted_by(self.parts.me)
             .map(|agent| (agent.id, agent.key))
@@ -289,6 +298,9 @@ impl Service {
             host: node.record.host_key,
             agents,
         };
+
+        // Create a new generation if the keys are too old, or if the ledger has a host key that
+        // this node lacks.
         let newest = keys.reload().and_then(|()| {
             let is_known = keys.host(&hosted.host).is_some();
             if !book.needs_new_generation(TimeMs(clock::system_ms()), &hosted, is_known) {
@@ -300,6 +312,7 @@ impl Service {
             }
             Ok(renewed)
         });
+
         match newest {
             Ok(newest) => book.due(now, &newest, &hosted, |op| {
                 self.parts
@@ -352,10 +365,12 @@ impl Service {
         metrics
             .given_up
             .set(i64::try_from(given_up).unwrap_or(i64::MAX));
+
         let disputed = self.handle.schedulers().anchors.disagreements();
         metrics
             .anchors_disputed
             .set(i64::try_from(disputed).unwrap_or(i64::MAX));
+
         for duty in [Duty::Attestation, Duty::Intensity, Duty::Keys] {
             let done = rows
                 .iter()
@@ -366,6 +381,7 @@ impl Service {
                 metrics.set_done(duty.as_str(), at.0);
             }
         }
+
         if unpaid > 0 && !self.was_unpaid {
             let account = self.account;
             tracing::warn!(%account, unpaid, "node account cannot pay the fees for duties; duties \

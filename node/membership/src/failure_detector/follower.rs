@@ -38,6 +38,7 @@ pub(super) async fn follow(sectors: &SectorHandle) {
             shared_tick::sleep(IDLE_INTERVAL).await;
             continue;
         };
+
         if !poll(sectors, *hub, others, &mut last).await || since.elapsed() >= TURN {
             turn = turn.wrapping_add(1);
             since = Instant::now();
@@ -58,6 +59,7 @@ async fn poll(
     let Some(first) = fetch(sectors.post(), hub, last.get(&hub).cloned(), true).await else {
         return false;
     };
+
     // A node that reaches only one hub has no second opinion.
     let current = health.state().followed.clone();
     let quorum = if others.is_empty() { 1 } else { 2 };
@@ -69,6 +71,8 @@ async fn poll(
             quorum
         },
     );
+
+    // One hub alone cannot change the restrictions, so ask the others until enough agree.
     let mut seconds: Vec<(NodeId, HealthBulletin)> = Vec::new();
     let mut asked = FuturesUnordered::new();
     if !agreed.restricts_like(&first) {
@@ -88,15 +92,18 @@ async fn poll(
         agreed = current.updated(&reports, quorum);
     }
     drop(asked);
+
     let is_confirmed = agreed.restricts_like(&first);
     if !is_confirmed {
         tracing::debug!(%hub, "no second hub confirmed a change of mode or breakers; changing hub");
     }
+
     health.follow(agreed);
     if first.orders != health.orders_digest() {
         exchange_commands(sectors, hub).await;
     }
     sectors.coordinators().learn_from(hub, &first.terms).await;
+
     // An unconfirmed hub is followed by the next one, which answers as soon as it sees the same
     // change.
     last.extend(seconds);

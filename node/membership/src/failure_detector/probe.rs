@@ -33,6 +33,8 @@ pub(super) async fn probe(
             return ProbeOutcome::Answers;
         }
     }
+
+    // The direct probes failed. Ask other nodes, because only this node's link may be broken.
     let asked: Vec<NodeId> = witnesses
         .iter()
         .copied()

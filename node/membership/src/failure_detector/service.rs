@@ -59,6 +59,7 @@ pub fn start(sectors: &SectorHandle, ledger: &LedgerReader, data: &Path, stop: &
         ))
     };
     let orders = Arc::clone(sectors.health().0.orders.get_or_init(open));
+
     spawn_restarted(
         "health",
         (sectors.clone(), orders, stop.clone()),
@@ -133,10 +134,12 @@ impl<'a> Service<'a> {
             tracing::debug!(is_ordinary, "role changed; resetting mesh health");
             self.on_role_change();
         }
+
         let health = self.sectors.health();
         let post = self.sectors.post();
         let rules = self.rules(now)?;
         let book = self.orders.book().clone();
+
         let coordinated = self.sectors.voter_groups().coordinated();
         self.monitors
             .retain(|sector, _| coordinated.contains(sector));
@@ -148,6 +151,7 @@ impl<'a> Service<'a> {
             self.check_sector(now, sector, &rules, &book);
         }
         self.sync_commands(&book);
+
         let old = health.view();
         let mut state = health.state();
         let mut new = if is_ordinary {
@@ -163,6 +167,7 @@ impl<'a> Service<'a> {
         } else if !is_ordinary {
             self.publish_bulletin(now, &new, &book);
         }
+
         report::measure(&post.metrics().health, &new);
         if *old != new {
             report::journal(post.journal(), post.roster(), &old, &new, &book);
@@ -190,11 +195,13 @@ impl<'a> Service<'a> {
         let mut new = HealthBulletin::of(view);
         new.conflicts = sectors.conflict_counts();
         new.orders = book.digest();
+
         if roster.sectors.len() <= TERMS_MAX {
             let term_of =
                 |sector: &SectorId| Some((*sector, sectors.coordinators().get(*sector)?.term));
             new.terms = roster.sectors.keys().filter_map(term_of).collect();
         }
+
         let bulletins = &sectors.health().0.bulletins;
         let age_us = now.since_us(self.published);
         let is_due = bulletins
@@ -209,6 +216,7 @@ impl<'a> Service<'a> {
 
     fn rules(&mut self, now: TimeUs) -> Result<Arc<HealthRules>, StateError> {
         let roster = self.sectors.post().roster().load();
+
         if let Some((rules, at, of)) = &self.rules {
             let after_change_us = (roster.nodes.len() as u64)
                 .saturating_mul(RULES_PER_NODE_US)
@@ -222,6 +230,7 @@ impl<'a> Service<'a> {
                 return Ok(Arc::clone(rules));
             }
         }
+
         let operators = self.orders.operators()?;
         self.orders.book().prune(&operators, now.to_ms());
         let ledger = &self.orders.ledger;
@@ -234,6 +243,7 @@ impl<'a> Service<'a> {
             },
             has_second_operator: ledger.read(|state| query::operators(state))?.threshold > 1,
         });
+
         self.rules = Some((Arc::clone(&rules), now, roster));
         Ok(rules)
     }
@@ -262,6 +272,7 @@ impl<'a> Service<'a> {
             )
         });
         let health = monitor.poll(now, &view, rules, book);
+
         for host in monitor.begin_probes(now, PROBES_MAX.saturating_sub(self.probes.len())) {
             tracing::debug!(%host, "probing host: its heartbeats are overdue");
             let witnesses = witnesses(
@@ -278,6 +289,8 @@ impl<'a> Service<'a> {
                 )
             }));
         }
+
+        // Publish a change now, without waiting for the next periodic summary.
         let told = sectors.health().state().own.insert(sector, health.clone());
         if told.is_none_or(|told| health.is_changed(&told))
             && let Some(voter_state) = sectors.voter_groups().state(sector)
@@ -294,6 +307,7 @@ impl<'a> Service<'a> {
             .monitors
             .get_mut(&sector)
             .is_some_and(|own| own.on_probe(self.sectors.post().now(), host, outcome));
+
         let reason = match outcome {
             _ if !is_changed => return,
             // Do not log here: every node logs a confirmed failure when it receives the sector
@@ -305,6 +319,7 @@ impl<'a> Service<'a> {
                 "not responding, but too few other nodes answered to confirm the failure"
             }
         };
+
         let post = self.sectors.post();
         let note = if post.roster().may_be_absent(host) {
             EventLog::info
@@ -338,6 +353,7 @@ impl<'a> Service<'a> {
             }
             return;
         }
+
         while self.exchanges.len() < EXCHANGES_MAX
             && let Some(sector) = state.to_compare.pop_first()
         {
@@ -410,6 +426,7 @@ fn read_weights(
             .values()
             .filter_map(|node| Some((&node.record, node.record.sector?)))
     };
+
     let read = |accounts: &[AccountId]| {
         ledger.read(|state| {
             let host_bond = |account: &AccountId| -> Result<Uftns, StateError> {
@@ -427,6 +444,7 @@ fn read_weights(
         })
     };
     bonds.refresh(&placed().map(|(record, _)| record.account).collect(), read)?;
+
     // Temporary members are expected to vanish, so they have no weight.
     let members = ledger.read(query::members)?;
     let is_temporary = |node| {
@@ -434,6 +452,7 @@ fn read_weights(
             .iter()
             .any(|member| member.node == node && member.is_temporary)
     };
+
     let hosts = placed().map(|(record, sector)| LedgerHostRecord {
         node: record.id,
         sector,
@@ -450,6 +469,7 @@ fn read_weights(
         account: record.account,
         bond: bonds.get(&record.account),
     });
+
     let unproven_agents_max =
         ledger.read(|state| query::parameter(state, Parameter::NewHostAgents))?;
     Ok(HostWeights::take(

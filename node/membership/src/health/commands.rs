@@ -52,6 +52,7 @@ impl BreakerCommandStore {
             path,
             book: Mutex::default(),
         };
+
         let chain = orders.ledger.context();
         let operators = orders.operators().unwrap_or_default();
         for line in lines {
@@ -79,6 +80,7 @@ impl BreakerCommandStore {
         signed
             .check(&self.ledger.context(), &self.operators()?, now)
             .map_err(BreakerCommandError::from)?;
+
         let scope = signed.order.scope;
         let roster = self.ledger.roster();
         match scope {
@@ -88,14 +90,8 @@ impl BreakerCommandStore {
             Scope::Cluster(cluster) if !roster.clusters.contains_key(&cluster) => {
                 Err(ApplyBreakerError::Unknown(scope))
             }
-            _ => {
-                let is_new = self.merge(vec![signed], now)?;
-                if is_new {
-                    Ok(())
-                } else {
-                    Err(ApplyBreakerError::Replaced(scope))
-                }
-            }
+            _ if self.merge(vec![signed], now)? => Ok(()),
+            _ => Err(ApplyBreakerError::Replaced(scope)),
         }
     }
 

@@ -80,8 +80,11 @@ impl HealthHandle {
         let opens = signed.order.open_for_ms > 0;
         let orders = self.0.orders.get().ok_or(ApplyBreakerError::Starting)?;
         orders.submit(signed.clone(), now.to_ms())?;
+
         self.state().to_compare = orders.ledger.roster().sectors.keys().copied().collect();
         self.0.wake.notify_one();
+
+        // Wait for the command to take effect, so that the caller's next read shows it.
         let is_shown = |view: &Arc<HealthView>| {
             if opens {
                 view.manual_overrides.get(&scope) == Some(&signed)

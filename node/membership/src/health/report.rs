@@ -76,6 +76,7 @@ pub(crate) fn journal(
     orders: &BreakerOverrides,
 ) {
     failures(journal, roster, old, new);
+
     for scope in (&old.tripped() | &new.tripped())
         .into_iter()
         .filter(|scope| old.state(*scope) != new.state(*scope))
@@ -95,6 +96,7 @@ pub(crate) fn journal(
                 None => "the coordinator reports no failures".to_owned(),
             },
         };
+
         let note = if new.manual_overrides.contains_key(&scope) {
             EventLog::warn
         } else {
@@ -102,6 +104,7 @@ pub(crate) fn journal(
         };
         note(journal, Breaker, scope, state, reason);
     }
+
     if let Some(mode) = new.mode
         && new.mode != old.mode
     {
@@ -137,6 +140,7 @@ fn failures(journal: &EventLog, roster: &SharedRoster, old: &HealthView, new: &H
             "no longer reported down",
         );
     }
+
     for sector in new.silent.difference(&old.silent) {
         journal.warn(
             Failure,
@@ -153,6 +157,7 @@ fn failures(journal: &EventLog, roster: &SharedRoster, old: &HealthView, new: &H
             "receiving summaries from the coordinator again",
         );
     }
+
     for (sector, agents) in new
         .slow
         .iter()

@@ -30,22 +30,20 @@ impl AgentBatch {
     ) -> Vec<AgentRegistration> {
         let hosted = registered.saturating_add(attached);
         if self.registered != hosted || self.agents.is_empty() {
+            let keys = identity.host_keys().newest();
             let rest = (hosted..)
                 .zip(kinds.iter().skip(registered))
                 .take(MAX_AGENTS_PER_BATCH);
-            let keys = identity.host_keys().newest();
-            let registration =
-                |(index, &(class, capabilities)): (usize, &(AgentClass, Capabilities))| {
-                    AgentRegistration {
-                        key: keys
-                            .agent(u32::try_from(index).unwrap_or(u32::MAX))
-                            .public(),
-                        class,
-                        capabilities,
-                    }
-                };
             self.registered = hosted;
-            self.agents = rest.map(registration).collect();
+            self.agents = rest
+                .map(|(index, &(class, capabilities))| AgentRegistration {
+                    key: keys
+                        .agent(u32::try_from(index).unwrap_or(u32::MAX))
+                        .public(),
+                    class,
+                    capabilities,
+                })
+                .collect();
         }
         self.agents.clone()
     }

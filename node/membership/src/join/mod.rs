@@ -220,6 +220,7 @@ impl Registrar {
         let known = self.registration()?;
         let hosted = known.agents.saturating_add(known.attached);
         let total = hosted.saturating_add(count);
+
         if known.agents >= known.agents_max {
             return Err(RegistrationError::AgentLimit { hosted });
         }
@@ -241,6 +242,7 @@ impl Registrar {
             }
             .into());
         }
+
         let registration = |index: usize| {
             let key = self
                 .identity
@@ -258,6 +260,7 @@ impl Registrar {
             .take(MAX_AGENTS_PER_BATCH)
             .map(registration)
             .collect();
+
         self.submit_operation(
             known,
             Operation::RegisterHost(RegisterHost { node: None, agents }),
@@ -282,6 +285,7 @@ impl Registrar {
             // This member has been removed.
             return Ok(());
         }
+
         // Do not withdraw an unreachable validator's addresses. That would not help, because only
         // its operator can restore connectivity. A private mesh does need to know, because it
         // prefers reachable validators.
@@ -290,6 +294,8 @@ impl Registrar {
         let present = self
             .present_addresses()
             .filter(|at| !at.is_empty() || may_withdraw);
+
+        // Make at most one update per call, the most important one first.
         if let Some(addresses) =
             present.and_then(|present| self.addresses.due(now, &known.addresses, &present))
         {
@@ -395,6 +401,7 @@ impl Registrar {
                 .map(|node| query::node(state, node))
                 .transpose()?
                 .flatten();
+
             let nonce = query::next_nonce(state, &account)?;
             let limit = query::parameter(state, Parameter::NewHostAgents)?;
             let is_free = limit == 0
@@ -406,6 +413,7 @@ impl Registrar {
             } else {
                 usize::try_from(limit).unwrap_or(usize::MAX)
             };
+
             let mut agents = 0;
             let mut attached = 0;
             for id in record
@@ -424,6 +432,7 @@ impl Registrar {
                     agents += 1;
                 }
             }
+
             let agents_max = agents_max.saturating_sub(attached);
             let addresses = record
                 .filter(|it| it.service.is_reachable && !it.must_resubmit_addresses())
@@ -465,6 +474,7 @@ impl Registrar {
         if self.kind().is_membership_closed() && registration.node.is_none() {
             return self.await_own_record().await;
         }
+
         if std::mem::take(&mut self.addresses_go_first) {
             // Without a result the agents go first, and `keep` publishes the addresses later.
             let _ = tokio::time::timeout(
@@ -480,6 +490,8 @@ impl Registrar {
                 return self.submit_operation(registration, change).await;
             }
         }
+
+        // A new node's record includes its addresses, so wait for the reachability check.
         if registration.node.is_none() {
             let found = tokio::time::timeout(
                 FINAL_TIMEOUT,
@@ -490,6 +502,7 @@ impl Registrar {
                 .map(drop)
                 .map_err(|_| RegistrationError::NoValidator)?;
         }
+
         let transport = self.identity.transport_key();
         let node = if registration.node.is_none() {
             let node = NodeRegistration {
@@ -509,6 +522,7 @@ impl Registrar {
         } else {
             None
         };
+
         let kinds = self
             .profile
             .agents
@@ -546,6 +560,7 @@ impl Registrar {
         if self.registration()? != registration {
             return Ok(());
         }
+
         let id = if !self.kind().is_work_paid() || self.ledger.health().chain_status().is_validator
         {
             self.ledger.transactions().submit(turn.sign(op, None))?
@@ -571,6 +586,7 @@ impl Registrar {
             )
             .await?
         };
+
         match self.settled(registration, &id).await? {
             None => Ok(()),
             Some(TxStatus::Final(_, outcome)) => match outcome.rejection() {
@@ -623,6 +639,7 @@ impl Registrar {
         let mut known: Vec<_> = seats
             .filter_map(|seat| Some((roster.peer_of(seat.node)?, seat.account)))
             .collect();
+
         if self.ledger.reader().shared_roster().hubs().is_ordinary() {
             let own = roster
                 .node_of(&self.control.local_peer_id())
@@ -635,6 +652,7 @@ impl Registrar {
         {
             known.retain(|(peer, _)| self.control.is_connected(peer));
         }
+
         let turn = self.attempt.checked_rem(known.len())?;
         self.attempt = self.attempt.wrapping_add(1);
         known.get(turn).copied()

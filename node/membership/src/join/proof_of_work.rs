@@ -59,6 +59,7 @@ impl ProofOfWork {
         if least == 0 {
             return Ok(None);
         }
+
         let tip = *ledger.finals().borrow();
         let tries = self.take_tries(least);
         let is_good = |done: &&Done| {
@@ -69,6 +70,7 @@ impl ProofOfWork {
         if let Some(done) = self.done.as_ref().filter(is_good) {
             return Ok(Some(done.solution));
         }
+
         if tip.height.0 == 0 {
             return Err(RegistrationError::NoFinalBlock);
         }
@@ -77,6 +79,7 @@ impl ProofOfWork {
         let solved =
             supervise::spawn_blocking("puzzle", move || puzzle.solve(tip.height, tries)).await;
         let solution = solved?;
+
         self.done = Some(Done {
             nonce,
             at: tip.time,

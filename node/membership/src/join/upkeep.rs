@@ -76,10 +76,12 @@ impl AddressWatch {
         let kept = known.iter().filter(|address| present.contains(address));
         let fresh = present.iter().filter(|address| !known.contains(address));
         let wanted: Vec<String> = kept.chain(fresh).take(MAX_ADDRESSES).cloned().collect();
+
         if self.seen.as_ref() != Some(&wanted) {
             self.seen = Some(wanted.clone());
             self.since = now;
         }
+
         let is_same = wanted.iter().collect::<BTreeSet<_>>() == known.iter().collect();
         let settled_ms = match wanted.is_empty() {
             true => UNREACHED_MS,

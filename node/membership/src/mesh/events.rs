@@ -88,6 +88,7 @@ impl Events<'_> {
             .agents
             .values()
             .filter(|agent| agent.capabilities.contains(Capabilities::ATTACHED));
+
         // A subscriber without a name has just reused its id, or has just been detached.
         let is_stale = |agent: &AgentRecord| {
             let subscribes = agent.capabilities.contains(Capabilities::ACTUATE);
@@ -96,6 +97,7 @@ impl Events<'_> {
                 .get(&agent.id)
                 .is_none_or(|entry| subscribes && entry.name.is_none())
         };
+
         attached
             .filter(|agent| sectors.contains(&agent.cluster.sector))
             .filter(|it| is_stale(it) || mesh.holder_of(Scope::Cluster(it.cluster)).is_none())
@@ -112,6 +114,7 @@ impl Events<'_> {
             members,
             ..Directory::default()
         };
+
         let capabilities = Capabilities::ATTACHED;
         let has_attached = self
             .mesh
@@ -122,6 +125,7 @@ impl Events<'_> {
         if !has_attached {
             return Ok(directory);
         }
+
         let search = Search {
             query: Query {
                 capabilities,
@@ -134,6 +138,7 @@ impl Events<'_> {
             .mesh
             .search(&search, &mut Breadth::Exhaustive, |_| true)
             .await;
+
         let now = self.mesh.now();
         for record in search.matches(&registry, now) {
             let is_online = registry.state(record.agent, now) != Some(AgentState::Offline);

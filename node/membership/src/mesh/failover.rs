@@ -87,17 +87,20 @@ impl MeshHandle {
         if gone.is_empty() {
             return false;
         }
+
         let roster = self.roster();
         // Names are not resolved yet, so a name may mean any agent.
-        let id_of = |recipient: &Recipient| {
-            if let Recipient::Id(id) = recipient {
-                Some(*id)
-            } else {
-                None
-            }
-        };
-        let ids: Option<BTreeSet<_>> = plan.to.iter().map(id_of).collect();
+        let ids: Option<BTreeSet<_>> = plan
+            .to
+            .iter()
+            .map(|recipient| match recipient {
+                Recipient::Id(id) => Some(*id),
+                Recipient::Name { .. } => None,
+            })
+            .collect();
         let named = ids.filter(|ids| !ids.is_empty());
+
+        // Find the roles that the disconnected nodes have left vacant.
         let mut sectors: BTreeSet<SectorId> = gone
             .iter()
             .flat_map(|node| roster.sectors_replicated_by(*node))
@@ -110,6 +113,7 @@ impl MeshHandle {
         )
         .await;
         let vacant: BTreeSet<Scope> = vacancies.into_iter().flatten().collect();
+
         let is_meant = |it: &&AgentRecord| {
             plan.sector.is_none_or(|only| only == it.cluster.sector)
                 && named.as_ref().is_none_or(|ids| ids.contains(&it.id))
@@ -125,6 +129,7 @@ impl MeshHandle {
             let roles = [Scope::Sector(it.cluster.sector), Scope::Cluster(it.cluster)];
             !away.contains(&it.node) && roles.iter().any(|role_scope| vacant.contains(role_scope))
         };
+
         let meant = || roster.agents.values().filter(is_meant);
         meant().filter(is_orphan).count() * NEGLIGIBLE > meant().count()
     }
@@ -136,6 +141,7 @@ impl MeshHandle {
             .clusters_of(sector)
             .map(|it| Scope::Cluster(it.id))
             .collect();
+
         let mut by_holder: BTreeMap<Option<NodeId>, Vec<Scope>> = BTreeMap::new();
         for role_scope in clusters.into_iter().chain([Scope::Sector(sector)]) {
             by_holder
@@ -143,6 +149,7 @@ impl MeshHandle {
                 .or_default()
                 .push(role_scope);
         }
+
         let mut vacant = Vec::new();
         for (holder, roles) in by_holder {
             match holder {

@@ -232,6 +232,7 @@ impl FreezeHandle {
             Ok(signed) => signed,
             Err(error) => return gossip_verdict(&error),
         };
+
         match self.apply_command(signed) {
             Ok(Merged::New) => ValidationResult::Accept,
             // The same command with different signatures is still a duplicate.
@@ -305,6 +306,7 @@ impl FreezeHandle {
         let id = order.id;
         let scope = order.scope;
         let thaw = order.until.is_none().then(|| order.clone());
+
         let merged = orders.active.on_freeze_command(order, now);
         if merged == Merged::New {
             let _span = tracing::debug_span!("transaction", %id).entered();
@@ -362,12 +364,14 @@ impl FreezeHandle {
         orders
             .held
             .retain(|id, _| orders.active.commands().any(|it| it.id == *id));
+
         orders.version = orders.version.saturating_add(1);
         let view = FreezeView::new(orders.active.clone(), orders.last_command, orders.version)
             .with_policy(Arc::clone(&orders.policy));
         if let Some(sink) = self.0.sink.lock().as_ref() {
             sink.on_change(&view);
         }
+
         let before = std::mem::replace(&mut orders.published, view.list(now));
         self.0
             .post
@@ -375,6 +379,7 @@ impl FreezeHandle {
             .frozen_scopes
             .set(i64::try_from(orders.published.len()).unwrap_or(i64::MAX));
         self.0.views.send_replace(view);
+
         log_changes(
             self.0.post.journal(),
             &before,
@@ -413,6 +418,7 @@ fn log_changes(
             };
         log.info(ChangeKind::Freeze, ended.scope, "thawed", reason);
     }
+
     for FreezeRecord {
         scope,
         by,
@@ -483,6 +489,7 @@ pub(super) async fn save(freezes: FreezeHandle, stop: CancellationToken) {
                 Err(error) => tracing::debug!(%error, "cannot save the pending commands yet"),
             }
         }
+
         tokio::select! {
             () = stop.cancelled() => return,
             _ = changes.changed() => {}

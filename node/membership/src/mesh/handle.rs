@@ -217,6 +217,7 @@ impl MeshHandle {
         let me = self.me();
         let roster = self.roster();
         let own = self.sectors.registry().own();
+
         let mut missing = Vec::new();
         if !self.clock().is_synced() {
             missing.push("the clock is not synchronised with mesh time yet".to_owned());
@@ -224,6 +225,7 @@ impl MeshHandle {
         if roster.hosted_by(me).next().is_some() && own.is_empty() {
             missing.push("this node has no sector yet".to_owned());
         }
+
         for sector in own {
             let is_hosted = roster
                 .hosted_by(me)
@@ -234,6 +236,7 @@ impl MeshHandle {
                 ));
             }
         }
+
         if let Some(sector) = roster
             .sectors_voted_in_by(me)
             .find(|sector| self.sectors.voter_groups().state(*sector).is_none())
@@ -252,23 +255,25 @@ impl MeshHandle {
     pub fn unformed(&self) -> Vec<String> {
         let now = self.now();
         let roster = self.roster();
-        let lack = |sector: SectorId| {
+
+        let mut unformed = Vec::new();
+        for sector in self.sectors.registry().own() {
             if self.coordinator_of(sector).is_none() {
-                return Some(format!("sector {sector} has no coordinator yet"));
+                unformed.push(format!("sector {sector} has no coordinator yet"));
+                continue;
             }
-            let clusters = roster.clusters_of(sector);
-            let leaderless = clusters
+
+            let leaderless = roster
+                .clusters_of(sector)
                 .filter(|cluster| self.sectors.leases().lead_of(cluster.id, now).is_none())
                 .count();
-            (leaderless > 0)
-                .then(|| format!("sector {sector}: {leaderless} clusters currently have no lead"))
-        };
-        self.sectors
-            .registry()
-            .own()
-            .into_iter()
-            .filter_map(lack)
-            .collect()
+            if leaderless > 0 {
+                unformed.push(format!(
+                    "sector {sector}: {leaderless} clusters currently have no lead"
+                ));
+            }
+        }
+        unformed
     }
 
     /// Describes the offline hosts in this node's own sectors, one sentence per sector. It omits
@@ -296,6 +301,7 @@ fn offline_hosts_message(sector: SectorId, gone: &[GoneHost], now: TimeUs) -> Op
     if gone.is_empty() {
         return None;
     }
+
     let word = |host: &GoneHost| {
         let ms = u64::try_from(now.since_us(host.last_heartbeat) / 1_000).unwrap_or(0);
         format!("node {} for {}", host.host, SpanMs(ms))
@@ -309,6 +315,7 @@ fn offline_hosts_message(sector: SectorId, gone: &[GoneHost], now: TimeUs) -> Op
         0 => String::new(),
         more => format!(" and {more} more"),
     };
+
     Some(format!(
         "sector {sector}: {agents} agents are on offline hosts: {}{more}",
         named.join(", ")

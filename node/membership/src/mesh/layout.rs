@@ -19,6 +19,7 @@ pub fn layout(roster: &Roster, detached: &BTreeSet<AgentId>) -> MeshLayout {
         }
     };
     let sectors: Vec<SectorLayout> = roster.sectors.keys().copied().map(sector).collect();
+
     // Serialising numbers and strings cannot fail.
     let version = Hash::of(&serde_json::to_vec(&sectors).unwrap_or_default()).short();
     MeshLayout { version, sectors }

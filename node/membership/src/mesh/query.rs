@@ -44,6 +44,7 @@ impl MeshHandle {
             registry.find_where(query, self.now(), &accept).len() >= query.n
         };
         let registry = self.search(&search, &mut Breadth::Narrow, suffices).await;
+
         let roster = self.roster();
         let now = self.now();
         let owner = |record: &Record| {
@@ -73,6 +74,7 @@ impl MeshHandle {
             Box::pin(self.sectors().search().totals()).await
         };
         self.refresh(|sector| !totals.contains_key(&sector)).await;
+
         let registry = self.registry();
         let roster = self.roster();
         let now = self.now();
@@ -82,6 +84,7 @@ impl MeshHandle {
                 .entry(view.sector())
                 .or_insert_with(|| view.summary(now));
         }
+
         match by {
             StatisticsBy::Mesh => {
                 let mut sum = Summary::default();

@@ -84,6 +84,7 @@ impl MeshService {
         } = parts;
         let stop = CancellationToken::new();
         let inbox = control.accept(lanes::CONTROL)?;
+
         let context = ledger.context();
         let post = MeshTransportParts {
             me,
@@ -102,6 +103,7 @@ impl MeshService {
             ledger: Arc::clone(&ledger),
             stop: stop.clone(),
         });
+
         let freezes = FreezeHandle::new(Arc::clone(&ledger), post.clone());
         let lead_relays = HeartbeatRelays::default();
         let (host_signals, signals) = mpsc::channel(HOST_SIGNALS);
@@ -122,6 +124,7 @@ impl MeshService {
             (dispatcher, inbox, local, stop.clone()),
             |(dispatcher, inbox, local, stop)| Box::pin(serve(dispatcher, inbox, local, stop)),
         );
+
         spawn_restarted(
             "lead",
             (lead_relays, post.clone(), sectors.clone(), stop.clone()),
@@ -134,6 +137,7 @@ impl MeshService {
             (ledger, post.clone(), stop.clone()),
             move |(ledger, post, stop)| Box::pin(clock::run(me, &**ledger, post, stop)),
         );
+
         // A node that restarts during a freeze must know of it before its tasks resume.
         freezes.restore();
         spawn_critical("freeze-saver", freeze::save(freezes.clone(), stop.clone()));
@@ -143,6 +147,7 @@ impl MeshService {
             (control.clone(), stop.clone()),
             |(control, stop)| Box::pin(subscribe_to_freezes(control, stop)),
         );
+
         let host = (
             post.clone(),
             sectors.clone(),
@@ -153,12 +158,14 @@ impl MeshService {
         let host = spawn_restarted("host", host, |(post, sectors, reports, signals, stop)| {
             Box::pin(run_host(post, sectors, reports, signals, stop))
         });
+
         let trends = SharedTrends::default();
         spawn_restarted(
             "trends",
             (trends.clone(), sectors.clone(), stop.clone()),
             |(trends, sectors, stop)| Box::pin(trends::run(trends, sectors, stop)),
         );
+
         let handle = MeshHandle::new(post, sectors, freezes, trends);
         Ok(Self {
             handle,
@@ -189,6 +196,7 @@ impl MeshService {
             }
             _ => return false,
         };
+
         if verdict == ValidationResult::Reject {
             tracing::debug!(topic, "rejected gossip message");
         }

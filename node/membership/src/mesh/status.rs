@@ -82,6 +82,7 @@ impl MeshHandle {
                 && filter.agent.is_none_or(|id| agent.id == id)
                 && filter.class.is_none_or(|class| agent.class == class)
         });
+
         // The state is known only after fetching, so a filter on it needs every agent's sector.
         let limit = match filter.limit {
             Some(limit) if filter.state.is_none() => limit,
@@ -98,8 +99,10 @@ impl MeshHandle {
             .nth(limit)
             .unwrap_or(usize::MAX);
         let wanted: Vec<AgentRecord> = wanted.take(needed).copied().collect();
+
         let sectors: BTreeSet<SectorId> = wanted.iter().map(|agent| agent.cluster.sector).collect();
         self.refresh(|sector| sectors.contains(&sector)).await;
+
         let now = self.now();
         let freezes = self.freezes().view();
         let rows = wanted
@@ -143,6 +146,7 @@ impl MeshHandle {
             .filter(|agent| view.state(agent, now) == AgentState::Active)
             .count();
         let coordinator = self.sectors().coordinators().find(sector);
+
         let clusters = roster.clusters_of(sector);
         let rows = clusters.map(|cluster| ClusterRow {
             cluster: cluster.id,
@@ -158,6 +162,7 @@ impl MeshHandle {
                 .and_then(|lease| lease.deputy),
             agents: cluster.agents.len(),
         });
+
         SectorRow {
             sector,
             voters: record.voters.clone(),

@@ -56,6 +56,7 @@ impl Applicant<'_> {
         let runtime = tokio::runtime::Builder::new_current_thread()
             .enable_all()
             .build()?;
+
         let admission = runtime.block_on(async {
             let mut config = mesh30k_p2p::Config::new(
                 network_name(&self.token.context),
@@ -65,12 +66,14 @@ impl Applicant<'_> {
             config.is_membership_closed = true;
             config.wanted_peers = 0;
             let (control, _events) = mesh30k_p2p::spawn(config).map_err(io::Error::other)?;
+
             let admission = self.ask_all(&control).await;
             // Close the connections, or the members would take the node's first ones for
             // duplicates.
             control.shutdown().await;
             Ok(admission)
         });
+
         // Do not wait for a hung DNS resolver.
         runtime.shutdown_background();
         admission
@@ -89,6 +92,7 @@ impl Applicant<'_> {
                     .map(|answer| (contact.peer, answer))
             });
         }
+
         let mut admission = Admission::Unreachable;
         // A member on another branch than the inviter's may have forked, so it is asked last.
         let mut on_other_branch = Vec::new();
@@ -113,6 +117,7 @@ impl Applicant<'_> {
                     None => break,
                 },
             };
+
             match self.ask(control, peer).await {
                 // This member may not have the block with a new invitation yet, so ask the others
                 // too.
@@ -123,6 +128,7 @@ impl Applicant<'_> {
                 Err(error) => admission = Admission::Postponed(error.to_string()),
             }
         }
+
         if let (Admission::Unreachable, Some(versions)) = (&admission, incompatible) {
             return Admission::Refused(format!("a member of the mesh {versions}"));
         }
@@ -154,6 +160,7 @@ impl Applicant<'_> {
             admit: Box::new(self.admit.clone()),
             clock: TimeMs(wall_ms()),
         };
+
         match call(control, peer, request).await? {
             Decision::Admitted(genesis)
                 if genesis.context() == self.token.context

@@ -89,6 +89,7 @@ async fn height_of(
     let Some(Membership::Member { height, branch, .. }) = answer else {
         return None;
     };
+
     let own = ledger.trust().branch();
     let decided = async {
         while own.id() != branch && !own.is_ahead_of(branch) && !own.has_forked(node) {

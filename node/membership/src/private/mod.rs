@@ -57,6 +57,7 @@ pub fn start(
     if !ledger.reader().genesis().kind().is_membership_closed() {
         return Ok(removal);
     }
+
     let inbox = control.accept(lanes::ADMISSION)?;
     let kept = (
         ledger.clone(),

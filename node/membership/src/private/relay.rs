@@ -41,6 +41,7 @@ pub fn only_relay(members: &[Candidate], roster: &Roster, control: &Control) -> 
         .filter(|(it, _)| it.is_online)
         .map(|(it, reach)| (it.node, reach))
         .collect();
+
     let peers = control.peers();
     let own_ips: Vec<IpAddr> = control
         .listen_addresses()
@@ -51,6 +52,7 @@ pub fn only_relay(members: &[Candidate], roster: &Roster, control: &Control) -> 
         .iter()
         .filter_map(|peer| ip_of(&peer.address))
         .collect();
+
     choose(
         &online,
         remote_networks(&own_ips, &peer_ips) > 1 || peers.iter().any(PeerInfo::is_relayed),
@@ -60,33 +62,46 @@ pub fn only_relay(members: &[Candidate], roster: &Roster, control: &Control) -> 
 /// Returns the widest reach of each member, given the addresses of all members. It is `None`
 /// without an address.
 fn reaches(members: &[Vec<String>]) -> Vec<Option<Reach>> {
-    let ipv6_network = |address: &str| {
-        ip_of(&address.parse().ok()?)
-            .filter(IpAddr::is_ipv6)
-            .map(without_interface_id)
-    };
     let networks: Vec<BTreeSet<IpAddr>> = members
         .iter()
         .map(|addresses| addresses.iter().filter_map(|it| ipv6_network(it)).collect())
         .collect();
-    let reach = |address: &String| match ipv6_network(address) {
-        _ if scope_of_text(address) <= AddressScope::Lan => Reach::Lan,
-        Some(network)
-            if networks
-                .iter()
-                .filter(|of_member| of_member.contains(&network))
-                .count()
-                > 1 =>
-        {
-            Reach::Lan
-        }
-        Some(_) => Reach::Ipv6,
-        None => Reach::Outside,
-    };
+
     members
         .iter()
-        .map(|addresses| addresses.iter().map(reach).max())
+        .map(|addresses| {
+            addresses
+                .iter()
+                .map(|address| reach(address, &networks))
+                .max()
+        })
         .collect()
+}
+
+/// Returns from where `address` can be dialled. `networks` has the IPv6 networks of each member.
+/// An address in a network that several members share counts only for that LAN.
+fn reach(address: &str, networks: &[BTreeSet<IpAddr>]) -> Reach {
+    if scope_of_text(address) <= AddressScope::Lan {
+        return Reach::Lan;
+    }
+    let Some(network) = ipv6_network(address) else {
+        return Reach::Outside;
+    };
+
+    let members = networks
+        .iter()
+        .filter(|of_member| of_member.contains(&network));
+    if members.count() > 1 {
+        Reach::Lan
+    } else {
+        Reach::Ipv6
+    }
+}
+
+fn ipv6_network(address: &str) -> Option<IpAddr> {
+    ip_of(&address.parse().ok()?)
+        .filter(IpAddr::is_ipv6)
+        .map(without_interface_id)
 }
 
 /// Counts the peers' networks outside this node's LAN. A network is a public IPv4 address, or an

@@ -104,6 +104,7 @@ impl RemovalWatch {
             if finals.borrow_and_update().has_changed() {
                 heard_at = now;
             }
+
             let is_settled = self
                 .standings
                 .load()
@@ -115,6 +116,7 @@ impl RemovalWatch {
             } else {
                 SILENCE_MS
             };
+
             if now.since_ms(heard_at) >= SILENCE_MS
                 || asked_at.is_none_or(|at| now.since_ms(at) >= interval_ms)
             {
@@ -130,6 +132,7 @@ impl RemovalWatch {
                 }
             }
         }
+
         self.removed.cancel();
     }
 
@@ -152,6 +155,7 @@ impl RemovalWatch {
             )
         }));
         let answers = answers.await;
+
         let me = roster.node_of(&control.local_peer_id());
         let own_record = ledger
             .reader()
@@ -162,6 +166,7 @@ impl RemovalWatch {
         // validator's removal.
         let expects_removal =
             own_record.is_some_and(|member| member.is_temporary || member.is_leaving);
+
         let round = ledger.reader().read(query::tip)?.round;
         let mut standings = BTreeMap::new();
         for (node, peer, answer) in answers {
@@ -172,6 +177,7 @@ impl RemovalWatch {
                     .map(|it| (node, it)),
             );
         }
+
         let is_removed = standings
             .values()
             .any(|standing| *standing == Standing::ConfirmsRemoval);

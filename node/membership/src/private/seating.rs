@@ -47,6 +47,7 @@ pub fn candidates(ledger: &LedgerHandle, control: &Control) -> Result<Vec<Candid
     let operators = ledger.reader().read(query::operators)?;
     let roster = ledger.reader().roster();
     let me = control.local_peer_id();
+
     let candidates = members.iter().map(|member| Candidate {
         node: member.node,
         // A member that was restored from a backup no longer has the key of its seat.
@@ -106,6 +107,7 @@ impl Seating<'_> {
             self.unfit.clear();
             return Ok(());
         }
+
         if plan.is_none()
             && self.unfit.is_empty()
             && clock::monotonic().since_ms(self.probed_at)
@@ -113,6 +115,7 @@ impl Seating<'_> {
         {
             return Ok(());
         }
+
         // A set whose members cannot vote would stop the ledger, so probe before every change.
         let probed = self.probe().await?;
         let plan = self
@@ -121,9 +124,13 @@ impl Seating<'_> {
         let Some(validators) = plan else {
             return Ok(());
         };
+
         if self.ledger.health().chain_status().leader != me {
             return Ok(());
         }
+
+        // An operator or the only validator changes the set alone. Any other leader needs a second
+        // validator's approval.
         let others: Vec<NodeId> = current
             .0
             .iter()
@@ -172,6 +179,7 @@ impl Seating<'_> {
                 return;
             }
         }
+
         tracing::info!(
             rate_limited = true,
             ?validators,

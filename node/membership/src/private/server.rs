@@ -68,6 +68,7 @@ pub(super) async fn serve(inbox: &mut Inbox, ledger: &LedgerHandle, planner: &Sh
                 continue;
             }
         };
+
         let ledger = ledger.clone();
         let pending = Arc::clone(&pending);
         let planner = planner.clone();
@@ -85,6 +86,7 @@ pub(super) async fn serve(inbox: &mut Inbox, ledger: &LedgerHandle, planner: &Sh
                     approve(&ledger, peer, &planner, &validators).map(|it| Approve::answer(&it))
                 }
             };
+
             drop(permit);
             match answer {
                 Ok(answer) => reply.send(answer),
@@ -179,6 +181,7 @@ async fn apply(
             "the application was made for another machine".to_owned(),
         ));
     }
+
     let admitted = || Decision::Admitted(Box::new(ledger.reader().genesis().clone()));
     // The roster follows the state a moment later, so read the state.
     let is_member = || {
@@ -190,10 +193,12 @@ async fn apply(
     if is_member()? {
         return Ok(admitted());
     }
+
     let now = TimeMs(clock::wall_ms());
     if now.since_ms(ledger.reader().tip().time) > CURRENT_MS {
         return Err(Undecided::NoQuorum);
     }
+
     let verdict = ledger.reader().read(|state| admit.check(state, now))?;
     // A removed machine sets its files aside after this answer, so only a valid invitation gets it.
     let is_invited = matches!(
@@ -207,6 +212,7 @@ async fn apply(
         return refuse(ledger, rejection);
     }
     check_clock(applicant_clock, now)?;
+
     let _place = pending.try_acquire().map_err(|_| Undecided::Busy)?;
     let executed = ledger
         .wallet()
@@ -214,6 +220,7 @@ async fn apply(
     let executed = tokio::time::timeout(APPLY_TIMEOUT, executed)
         .await
         .map_err(|_| Undecided::NoQuorum)?;
+
     match executed.map(|executed| executed.outcome.rejection().cloned()) {
         // An earlier attempt by the same applicant may have been executed first.
         _ if is_member()? => Ok(admitted()),

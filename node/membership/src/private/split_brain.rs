@@ -45,6 +45,7 @@ async fn check(ledger: &LedgerHandle, control: &Control, node: NodeId, member: U
     if was_removed(ledger, &peer) != Ok(true) {
         return;
     }
+
     let mut dials = Vec::new();
     for text in addresses {
         let address = text
@@ -55,6 +56,7 @@ async fn check(ledger: &LedgerHandle, control: &Control, node: NodeId, member: U
     }
     // Failures are expected, because the machine is usually lost.
     join_all(dials).await;
+
     if let Ok(Membership::Removed { .. }) = call(control, peer, Check).await {
         let loss = format!(
             "the removed member {name} says that it has removed this machine, so the mesh may have \

@@ -72,6 +72,7 @@ async fn await_removal(ledger: &LedgerHandle, control: &Control) -> Result<(), S
         .iter()
         .filter_map(|seat| roster.peer_of(seat.node))
         .collect();
+
     let confirm = |peer| async move {
         let answer = call(control, peer, Check).await;
         matches!(answer, Ok(Membership::Removed { .. }))
@@ -99,6 +100,7 @@ pub(super) async fn evict_absent(ledger: &LedgerHandle, control: &Control) {
             timer = EvictionTimer::default();
             continue;
         }
+
         match candidates(ledger, control) {
             Ok(members) => {
                 let overdue = timer.observe(TimeMs(clock::wall_ms()), &members);

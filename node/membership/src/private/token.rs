@@ -125,6 +125,7 @@ impl fmt::Display for InvitationToken {
             admission_digest,
             ..
         } = *self;
+
         let contact = |it: &Contact| EncodedContact {
             name: it.name.clone(),
             is_operator: it.is_operator,
@@ -132,6 +133,7 @@ impl fmt::Display for InvitationToken {
             addresses: it.addresses.iter().map(Multiaddr::to_vec).collect(),
         };
         let contacts = self.contacts.iter().map(contact).collect();
+
         let mut bytes = encode(&TokenFormat::First(EncodedToken {
             secret,
             chain,
@@ -164,6 +166,7 @@ impl FromStr for InvitationToken {
         if text.len() > TEXT_BYTES_MAX {
             return Err(TokenError::Damaged);
         }
+
         let body = text.strip_prefix(PREFIX).ok_or(TokenError::Damaged)?;
         let bytes = URL_SAFE_NO_PAD
             .decode(body)
@@ -172,6 +175,7 @@ impl FromStr for InvitationToken {
             .split_last_chunk()
             .filter(|(it, sum)| checksum(it) == **sum)
             .ok_or(TokenError::Damaged)?;
+
         let TokenFormat::First(token) =
             decode::<TokenFormat>(bytes, TEXT_BYTES_MAX).map_err(|_| TokenError::Format)?;
         let EncodedToken {
@@ -185,6 +189,7 @@ impl FromStr for InvitationToken {
             admission_digest,
             contacts,
         } = token;
+
         let contact = |EncodedContact {
                            name,
                            is_operator,
@@ -207,6 +212,7 @@ impl FromStr for InvitationToken {
             .take(Self::CONTACTS_MAX)
             .map(contact)
             .collect();
+
         Ok(Self {
             context: ChainContext { chain, genesis },
             secret,

@@ -39,6 +39,7 @@ pub fn local_addresses(listen: &[String]) -> Vec<LocalAddress> {
         .map(|one| (one.name.as_str(), one.ip()))
         .collect();
     let usable: Vec<(&str, IpAddr)> = usable.map(|one| (one.name.as_str(), one.ip())).collect();
+
     // Some virtual interfaces never report that they are up.
     expand(
         listen,
@@ -72,6 +73,7 @@ fn expand(listen: &[String], interfaces: &[(&str, IpAddr)]) -> Vec<LocalAddress>
             found.push((name, bound, port));
         }
     }
+
     found.retain(|(_, ip, _)| !is_link_local(*ip));
     if found
         .iter()
@@ -79,9 +81,11 @@ fn expand(listen: &[String], interfaces: &[(&str, IpAddr)]) -> Vec<LocalAddress>
     {
         found.retain(|(name, ..)| !is_bridge(name));
     }
+
     found.sort_by_key(|(_, ip, _)| *ip);
     let mut listed = BTreeSet::new();
     found.retain(|(_, ip, port)| listed.insert((without_interface_id(*ip), *port)));
+
     let local = |(name, ip, port)| {
         let scope = if is_vpn(name) {
             AddressScope::Vpn
@@ -132,12 +136,14 @@ pub fn best_addresses(mut rows: Vec<AddressRow>, max: usize) -> Vec<String> {
     if rows.iter().any(|row| row.scope != AddressScope::Machine) {
         rows.retain(|row| row.scope != AddressScope::Machine);
     }
+
     let is_ipv6 = |row: &AddressRow| row.address.starts_with("/ip6/");
     let first_ipv6 = rows
         .iter()
         .find(|row| is_ipv6(row))
         .map(|row| row.address.clone());
     rows.sort_by_key(|row| is_ipv6(row) && first_ipv6.as_ref() != Some(&row.address));
+
     if let Some(lan) = rows
         .iter()
         .position(|row| row.scope == AddressScope::Lan)
@@ -145,6 +151,7 @@ pub fn best_addresses(mut rows: Vec<AddressRow>, max: usize) -> Vec<String> {
     {
         rows.swap(lan, max.saturating_sub(1));
     }
+
     rows.into_iter().take(max).map(|row| row.address).collect()
 }
 

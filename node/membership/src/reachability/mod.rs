@@ -98,6 +98,7 @@ pub fn start(
         may_map_ports,
         found,
     };
+
     let (reports, copy_reports) = watch::channel(None);
     let kept = (
         asker,
@@ -154,6 +155,7 @@ impl DialBackClient {
         let mut mapping = None;
         let hubs = self.ledger.reader().shared_roster().hubs();
         let mut refusals = refusal_backoff(getrandom::u64().unwrap_or(0));
+
         loop {
             let has_witness = self.witnesses(first).is_some();
             let Some(finding) = self.find(first, &mut mapping).await else {
@@ -167,8 +169,10 @@ impl DialBackClient {
                 shared_tick::sleep(if is_known { ASK_AGAIN } else { pause }).await;
                 continue;
             };
+
             // If the command queue is full, the next check retries.
             let _ = self.control.listen_at_relays(finding.addresses.is_empty());
+
             // A port mapping needs renewal, and a result that contradicts the ledger needs
             // confirmation.
             let is_settled =
@@ -179,6 +183,7 @@ impl DialBackClient {
             } else {
                 pause
             };
+
             tokio::select! {
                 () = shared_tick::sleep(pause) => {}
                 () = hubs_replaced(hubs) => shared_tick::sleep(ASK_AGAIN).await,
@@ -211,6 +216,7 @@ impl DialBackClient {
                 .measure(first, DialBackRequest::Announced(self.announced.clone()))
                 .await;
         }
+
         if let Some(mapping) = *kept {
             // If the renewal fails, keep using the mapping. Its lifetime is long enough to survive
             // one lost renewal.
@@ -218,6 +224,7 @@ impl DialBackClient {
                 .measure_mapped(first, mapping.ask().await.unwrap_or(mapping), kept)
                 .await;
         }
+
         let ports: BTreeSet<u16> = self
             .control
             .listen_addresses()
@@ -230,6 +237,7 @@ impl DialBackClient {
                 DialBackRequest::Ports(ports.iter().copied().collect()),
             )
             .await?;
+
         let is_shut_in = finding.addresses.is_empty() && finding.nat != Some(NatKind::None);
         if let Some(&port) = ports.first()
             && self.may_map_ports
@@ -296,6 +304,7 @@ impl DialBackClient {
                 .filter_map(|node| roster.peer_of(*node))
                 .collect()
         };
+
         let peers: Vec<PeerInfo> = peers
             .iter()
             .filter_map(|peer| self.control.peer(peer))
@@ -308,6 +317,7 @@ impl DialBackClient {
             .filter(|it| scope(it) == farthest)
             .map(|it| it.peer)
             .collect();
+
         let turn = first.checked_rem(connected.len())?;
         connected.rotate_left(turn);
         connected.truncate(WITNESSES);

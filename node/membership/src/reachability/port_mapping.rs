@@ -94,6 +94,7 @@ async fn ask_router(request: &[u8]) -> Option<Vec<u8>> {
     let router = router(gateway.ok()?)?;
     let socket = UdpSocket::bind((Ipv4Addr::UNSPECIFIED, 0)).await.ok()?;
     socket.connect((router, ROUTER_PORT)).await.ok()?;
+
     let mut answer = [0; 16];
     for wait in WAITS {
         socket.send(request).await.ok()?;

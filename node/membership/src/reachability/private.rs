@@ -115,6 +115,7 @@ impl DialBackClient {
                 nat: None,
             });
         }
+
         let ports: BTreeSet<u16> = self
             .control
             .listen_addresses()
@@ -124,6 +125,7 @@ impl DialBackClient {
         if ports.is_empty() {
             return None;
         }
+
         let own = &self
             .control
             .listen_addresses()
@@ -146,9 +148,11 @@ impl DialBackClient {
         }));
         let findings: BTreeMap<Network, Reachability> =
             findings.await.into_iter().flatten().collect();
+
         if findings.is_empty() && !(witnesses.is_empty() && self.is_only_validator()) {
             return None;
         }
+
         let unconfirmed = match forwarded.and_then(|it| it.address.clone()) {
             Some(mapped) => Some(mapped),
             // An IPv6 address is not translated, so a current one is among the local addresses.
@@ -179,6 +183,7 @@ impl DialBackClient {
         if !self.may_map_ports || !self.announced.is_empty() || is_public || !is_wanted {
             return None;
         }
+
         let port = port_of(&on_lan.multiaddr.parse().ok()?)?;
         let mapping = kept
             .map_or(
@@ -190,6 +195,7 @@ impl DialBackClient {
             )
             .ask()
             .await?;
+
         let ip = external_ip()
             .await
             .filter(|ip| scope_of(*ip) == AddressScope::Internet);

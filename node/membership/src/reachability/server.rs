@@ -28,6 +28,7 @@ pub(super) async fn serve(inbox: &mut Inbox, ledger: &LedgerHandle, control: &Co
         let Some(reply) = inbound.reply.take() else {
             continue;
         };
+
         let question = match message {
             DialBackMessage::Dial(question) => question,
             DialBackMessage::CheckIn { instance } => {
@@ -46,6 +47,7 @@ pub(super) async fn serve(inbox: &mut Inbox, ledger: &LedgerHandle, control: &Co
             let pass = inbound
                 .admit(&access::DIAL_BACK.quota)
                 .map_err(|over| over.to_string())?;
+
             let roster = ledger.reader().roster();
             let is_hub = roster
                 .node_of(&control.local_peer_id())
@@ -56,6 +58,7 @@ pub(super) async fn serve(inbox: &mut Inbox, ledger: &LedgerHandle, control: &Co
             {
                 return Err("this node is not a validator or a hub".to_owned());
             }
+
             let peer = control
                 .peer(&inbound.peer)
                 .filter(|peer| !peer.is_relayed())
@@ -65,6 +68,7 @@ pub(super) async fn serve(inbox: &mut Inbox, ledger: &LedgerHandle, control: &Co
                 .map_err(|_| "too many dial-back requests; try another validator or hub")?;
             Ok::<_, String>((peer, (pass, place)))
         };
+
         match admit() {
             Ok((peer, held)) => drop(supervise::spawn("dial-back", async move {
                 let answer = try_dial_back(&peer, &question).await;

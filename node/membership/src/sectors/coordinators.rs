@@ -125,6 +125,7 @@ impl Coordinators {
                 .lock()
                 .on_claim(sector, claim.coordinator, self.post.now());
         }
+
         let roster = self.post.roster().load();
         // Hubs are not trusted. A claim for a future generation would outrank the voters that
         // replace them.
@@ -138,6 +139,7 @@ impl Coordinators {
             );
             return false;
         }
+
         let voters = members::voter_keys(&roster, sector);
         if !members::is_elected(claim, sector, self.post.context(), &voters) {
             tracing::debug!(
@@ -149,6 +151,7 @@ impl Coordinators {
             );
             return false;
         }
+
         self.on_leader(sector, claim)
     }
 
@@ -205,6 +208,7 @@ impl Coordinators {
         let Some(_running) = self.lookups.begin(sector) else {
             return;
         };
+
         // An ordinary node's hubs know all coordinators. They take turns, so that none can withhold
         // a new one for long.
         let mut nodes: Vec<NodeId> = self.post.roster().hubs().nodes();
@@ -229,6 +233,7 @@ impl Coordinators {
             .map(|(sector, _)| *sector)
             .take(LEARNED_MAX)
             .collect();
+
         join_all(
             lacking
                 .into_iter()

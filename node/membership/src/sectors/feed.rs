@@ -101,6 +101,7 @@ impl Feeds {
         let Some((hub, is_first)) = picked else {
             return false;
         };
+
         let term = self.coordinators.get(sector).map_or(0, |known| known.term);
         let request = PollFeed {
             sector,
@@ -113,6 +114,7 @@ impl Feeds {
             FEED_LONG_POLL + POLL_SLACK
         };
         let limit = service_time + post.round_trip_timeout(hub);
+
         let asked = Instant::now();
         let (news, claim) = match timeout_at(asked + limit, post.ask(hub, request)).await {
             Ok(Ok(Some(answer))) => answer,
@@ -126,6 +128,7 @@ impl Feeds {
                 return false;
             }
         };
+
         let is_verified = claim.is_none_or(|claim| self.coordinators.on_claim(sector, &claim));
         let mut next = if is_first {
             SectorFeed::new(hub)
@@ -140,6 +143,7 @@ impl Feeds {
             return false;
         }
         *feed = next;
+
         let mut is_confirmed = confirmed.accept(self.post.now(), feed, None);
         if !is_confirmed {
             // Valid renewals must not wait for a witness. There are none before the first confirmed
@@ -151,6 +155,7 @@ impl Feeds {
             is_confirmed = self.confirm(sector, feed, confirmed).await;
         }
         self.registry.set_feed(sector, confirmed.applied_to(feed));
+
         if !is_confirmed {
             // There is no penalty, because the other voters may be the faulty ones.
             tracing::debug!(%hub, "no second voter confirmed a lease or quarantine; changing hub");
@@ -158,6 +163,8 @@ impl Feeds {
             rotation.on_failure(monotonic(), false);
             return false;
         }
+
+        // Tell the rotation how far this hub is, so that it can notice a hub that withholds news.
         let is_hosting = self
             .post
             .roster()
@@ -212,6 +219,7 @@ impl Feeds {
             // The only voter of a sector is its quorum.
             return confirmed.accept(self.post.now(), polled, Some(polled));
         }
+
         witnesses.retain(|voter| self.post.reaches(*voter));
         let shared = Mutex::new(confirmed.clone());
         let asked = first_success(witnesses, |witness| {
@@ -242,6 +250,7 @@ impl Feeds {
             let Ok(Some((news, _))) = self.post.ask(witness, request).await else {
                 return false;
             };
+
             self.apply_news(sector, &mut report, news);
             let is_confirmed = confirmed
                 .lock()
@@ -250,6 +259,7 @@ impl Feeds {
                 // The polled hub may be hiding a new quarantine.
                 self.disputed.lock().insert(sector);
             }
+
             if is_confirmed || !report.lags(polled) {
                 return is_confirmed;
             }

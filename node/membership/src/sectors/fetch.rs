@@ -131,6 +131,7 @@ impl Fetcher {
             .copied()
             .filter(|sector| wanted(*sector) && is_stale(sector))
             .collect();
+
         for some in stale.chunks(FETCHES_AT_ONCE) {
             join_all(some.iter().map(|sector| self.refresh(*sector))).await;
         }
@@ -171,6 +172,7 @@ impl Fetcher {
         let Some((mut delta, mut has_more)) = self.page_from(node, sector, after).await else {
             return false;
         };
+
         let rest = async {
             let mut pages = 1;
             while has_more
@@ -185,6 +187,7 @@ impl Fetcher {
         tokio::time::timeout(WAIT_MAX + self.post.round_trip_timeout(node), rest)
             .await
             .ok();
+
         let _span = sector_span(sector).entered();
         let host_key = |host| self.post.host_key(host);
         let trust = Trust::Checked {

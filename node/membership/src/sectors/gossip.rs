@@ -32,6 +32,7 @@ impl SectorHandle {
                 return ValidationResult::Reject;
             }
         };
+
         let sector = word.sector();
         let _span = sector_span(sector).entered();
         let coordinator = word.claim().coordinator;
@@ -47,6 +48,7 @@ impl SectorHandle {
         if !self.coordinators().on_claim(sector, word.claim()) {
             return ValidationResult::Ignore;
         }
+
         match word {
             SectorGossip::Leads { .. } => {
                 self.health()
@@ -79,6 +81,7 @@ impl SectorHandle {
     pub(super) fn on_health(&self, sector: SectorId, health: Option<Box<SectorHealth>>) {
         let Some(mut health) = health else { return };
         let roster = self.post().roster().load();
+
         let is_in_sector = |scope| match scope {
             Scope::Global => false,
             Scope::Sector(id) => id == sector,
@@ -94,6 +97,7 @@ impl SectorHandle {
                 .get(&host)
                 .is_some_and(|node| node.record.sector == Some(sector))
         });
+
         // Avoid a thundering herd when a coordinator has a new breaker command. Coordinators fetch
         // commands from each other. Other nodes fetch only from their own coordinator, unless it is
         // silent.

@@ -50,6 +50,7 @@ impl SectorHandle {
             changes.clone(),
             leases.clone(),
         ));
+
         let voter_groups = Arc::new(VoterGroups::new(post.clone(), changes.clone()));
         let coordinators = Arc::new(Coordinators::new(
             post.clone(),
@@ -57,6 +58,7 @@ impl SectorHandle {
             registry.clone(),
             voter_groups.clone(),
         ));
+
         let fetcher = Arc::new(Fetcher::new(
             post.clone(),
             registry.clone(),
@@ -69,6 +71,7 @@ impl SectorHandle {
             registry.clone(),
             coordinators.clone(),
         ));
+
         let search = HostSearch::new(
             post.clone(),
             registry.clone(),
@@ -82,6 +85,7 @@ impl SectorHandle {
             voter_groups.clone(),
             Arc::new(sli_store),
         );
+
         Self(Arc::new(Parts {
             post,
             health,

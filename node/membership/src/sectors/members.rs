@@ -68,6 +68,7 @@ pub(super) fn candidates(roster: &Roster, sector: SectorId) -> (ClusterHosts, BT
     for hosts in clusters.values_mut() {
         hosts.retain(|host, _| roster.is_connectable(*host));
     }
+
     let record = roster.sectors.get(&sector);
     let others = record
         .into_iter()
@@ -109,18 +110,6 @@ pub fn assigned_hosts(roster: &Roster, cluster: ClusterId) -> BTreeSet<NodeId> {
 /// Returns the sector's nodes that have sent no heartbeat for a day, or for six hours if they are
 /// its voters. Voters report them to the ledger once per day.
 pub fn away(roster: &Roster, view: &SectorView, now: TimeUs) -> BTreeSet<NodeId> {
-    let is_there = |node: &NodeId| {
-        let heard = view
-            .host(*node)
-            .map(|heartbeat| heartbeat.last_heartbeat.wall);
-        let is_voter = voters(roster, view.sector()).contains(node);
-        let limit_us = if is_voter {
-            VOTER_AWAY_AFTER_US
-        } else {
-            HOST_AWAY_AFTER_US
-        };
-        heard.is_some_and(|heard| now.since_us(heard) < limit_us)
-    };
     let nodes = roster
         .sectors
         .get(&view.sector())
@@ -128,9 +117,20 @@ pub fn away(roster: &Roster, view: &SectorView, now: TimeUs) -> BTreeSet<NodeId>
         .unwrap_or_default();
     nodes
         .iter()
-        .filter(|node| !is_there(node))
         .copied()
+        .filter(|node| !is_present(roster, view, *node, now))
         .collect()
+}
+
+fn is_present(roster: &Roster, view: &SectorView, node: NodeId, now: TimeUs) -> bool {
+    let is_voter = voters(roster, view.sector()).contains(&node);
+    let limit_us = if is_voter {
+        VOTER_AWAY_AFTER_US
+    } else {
+        HOST_AWAY_AFTER_US
+    };
+    view.host(node)
+        .is_some_and(|heartbeat| now.since_us(heartbeat.last_heartbeat.wall) < limit_us)
 }
 
 /// Returns the voters of a sector's Raft group.

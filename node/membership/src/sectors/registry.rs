@@ -165,6 +165,8 @@ impl LocalRegistry {
             .replicas
             .entry(sector)
             .or_insert_with(|| new_replica(&roster, sector));
+
+        // Compare the replica before and after the update, to decide whom to wake.
         let fencings: BTreeMap<ClusterId, FencingToken> = replica
             .leases()
             .iter()
@@ -186,6 +188,7 @@ impl LocalRegistry {
             .leases()
             .iter()
             .any(|lease| fencings.get(&lease.cluster) != Some(&lease.fencing));
+
         if copies.kept.contains(&sector) {
             for sent in &taken.sent {
                 self.post.metrics().observe_visible(now.since_us(*sent));
@@ -194,6 +197,7 @@ impl LocalRegistry {
         if taken.unsigned > 0 {
             tracing::warn!(%sector, batches = taken.unsigned, "sector update has heartbeat batches without a valid host signature");
         }
+
         if taken.is_replaced {
             self.published.remove(sector);
         }
@@ -239,12 +243,14 @@ impl LocalRegistry {
         } else {
             copies.own.clone()
         };
+
         for sector in copies.kept.clone() {
             copies
                 .replicas
                 .entry(sector)
                 .or_insert_with(|| Replica::new(sector));
         }
+
         let mut changed = Vec::new();
         for (sector, replica) in &mut copies.replicas {
             if replica.set_registrations(members::registrations(roster, *sector)) {

@@ -171,6 +171,7 @@ impl Replica {
             delta.quarantine.take_if(|quarantine| quarantine.since > to);
             self.has_peer_updates = true;
         }
+
         let mut taken = AppliedDelta::default();
         if delta.from > before {
             return Err(RegistryError::Gap {
@@ -179,6 +180,7 @@ impl Replica {
             }
             .into());
         }
+
         let mut batches = Vec::with_capacity(delta.batches.len());
         for committed in delta.batches {
             let host = committed.signed.batch.host;
@@ -191,6 +193,7 @@ impl Replica {
                     committed.signed.verify(context, &key)
                 }
             };
+
             let is_change = before != FencingToken::NONE && committed.position > before;
             match verified {
                 Ok(batch) => {
@@ -202,9 +205,11 @@ impl Replica {
                 Err(_) => taken.unsigned = taken.unsigned.saturating_add(1),
             }
         }
+
         taken.is_new = delta.to > before;
         self.registry
             .follow(delta.sector, (delta.from, delta.to), batches)?;
+
         if delta.to.generation() > before.generation() {
             // The new group can release only the agents whose cases it inherits, and it will name
             // those again.
@@ -217,10 +222,12 @@ impl Replica {
         if let Some(quarantine) = delta.quarantine {
             self.registry.set_quarantine(quarantine);
         }
+
         for lease in delta.leases {
             // Ignore leases that are already known or superseded.
             taken.is_new |= self.leases.follow(lease).unwrap_or(false);
         }
+
         self.refreshed = Some(now);
         if delta.to > before {
             self.advanced = Some(now);

@@ -62,27 +62,23 @@ impl Replicas {
         if let Some(feed) = self.feeds.get(&sector) {
             return feed.gone(now);
         }
-        let of_replica = |replica: &Replica| {
-            let refreshed = replica
-                .refreshed()
-                .filter(|at| now.since_us(*at) < AGENT_OFFLINE_AFTER_US)?;
-            // A cached copy lacks the heartbeats since it was fetched, so it is evaluated as of
-            // that time.
-            Some(
-                replica
-                    .registry()
-                    .view()
-                    .gone(if self.kept.contains(&sector) {
-                        now
-                    } else {
-                        refreshed
-                    }),
-            )
+        let Some(replica) = self.replicas.get(&sector) else {
+            return Vec::new();
         };
-        self.replicas
-            .get(&sector)
-            .and_then(of_replica)
-            .unwrap_or_default()
+        let refreshed = replica
+            .refreshed()
+            .filter(|at| now.since_us(*at) < AGENT_OFFLINE_AFTER_US);
+        let Some(refreshed) = refreshed else {
+            return Vec::new();
+        };
+
+        // A cached copy lacks the heartbeats since it was fetched, so it is evaluated as of that time.
+        let as_of = if self.kept.contains(&sector) {
+            now
+        } else {
+            refreshed
+        };
+        replica.registry().view().gone(as_of)
     }
 
     /// Returns the answer to a poll of `host`, or `None` if this node does not replicate the
@@ -129,6 +125,7 @@ impl Replicas {
     pub(super) fn evict(&mut self, now: TimeUs) -> Vec<SectorId> {
         let mut dropped = Vec::new();
         self.offline.retain(|sector, _| self.kept.contains(sector));
+
         self.replicas.retain(|sector, replica| {
             let stays = self.kept.contains(sector)
                 || replica
@@ -139,6 +136,7 @@ impl Replicas {
             }
             stays
         });
+
         self.feeds.retain(|sector, feed| {
             let refreshed = self.replicas.get(sector).and_then(Replica::refreshed);
             let stays = self.own.contains(sector)

@@ -85,11 +85,13 @@ impl HostSearch {
             name: search.name,
             hosts,
         };
+
         let asks: Vec<_> = sectors
             .into_iter()
             .map(|sector| self.hosts_of(sector, search, breadth))
             .collect();
         let mut views = stream::iter(asks).buffer_unordered(SECTORS_AT_ONCE);
+
         // A search by name waits for all sectors, so that the fastest sector cannot decide which
         // owner a name means.
         let is_hurried = breadth == Breadth::Narrow && search.name.is_none();
@@ -135,6 +137,8 @@ impl HostSearch {
         let roster = self.post.roster().load();
         let requester = self.post.me();
         let limit = breadth.sectors_max();
+
+        // If the search names its sectors or hosts, or the mesh has few sectors, no hub is needed.
         let only = search
             .query
             .cluster
@@ -162,6 +166,7 @@ impl HostSearch {
                 limit,
             );
         }
+
         let hubs = self.post.roster().hubs().nodes();
         let chosen = parking_lot::Mutex::new(Vec::new());
         let has_answer = OnceLock::new();
@@ -186,9 +191,11 @@ impl HostSearch {
             }
         };
         first_success(hubs, ask).await;
+
         if has_answer.get().is_none() {
             return self.choose_sectors(search, requester, limit);
         }
+
         let chosen = chosen.into_inner();
         let mut seen = BTreeSet::new();
         let known = chosen
@@ -206,6 +213,8 @@ impl HostSearch {
     ) -> Option<Arc<SectorView>> {
         let requester = self.post.me();
         let limit = breadth.hosts_max();
+
+        // A voter of the sector looks at its own registry first.
         let own = self
             .voter_groups
             .state(sector)
@@ -218,6 +227,7 @@ impl HostSearch {
         if own.as_ref().is_some_and(suffices) {
             return own;
         }
+
         let found = parking_lot::Mutex::new(own);
         let ask = |voter| {
             let found = &found;
@@ -235,6 +245,7 @@ impl HostSearch {
                 if delta.sector != sector {
                     return false;
                 }
+
                 let mut found = found.lock();
                 delta
                     .batches
@@ -247,6 +258,7 @@ impl HostSearch {
                 delta
                     .batches
                     .retain(|committed| !known.contains(&committed.signed.batch.host));
+
                 let host_key = |host| self.post.host_key(host);
                 let trust = Trust::Checked {
                     context: self.post.context(),
@@ -259,6 +271,7 @@ impl HostSearch {
                 suffices(found.insert(union.unwrap_or(view)))
             }
         };
+
         first_success(self.coordinators.voters_to_query(sector), ask).await;
         found.into_inner()
     }
@@ -267,6 +280,7 @@ impl HostSearch {
     fn view_of(&self, mut delta: SectorDelta, trust: Trust<'_>) -> Option<Arc<SectorView>> {
         let roster = self.post.roster().load();
         let mut replica = Replica::new(delta.sector);
+
         delta
             .batches
             .retain(|committed| roster.peer_of(committed.signed.batch.host).is_some());
@@ -281,6 +295,7 @@ impl HostSearch {
                 .filter_map(|agent| members::registration(&roster, agent))
                 .collect(),
         );
+
         replica.follow(delta, trust, self.post.now()).ok()?;
         let view = replica.registry().view();
         view.iter().next().is_some().then(|| Arc::clone(view))
@@ -309,9 +324,12 @@ impl HostSearch {
                 registry.quarantine().after(from),
             )
         };
+
         let to = view.version();
         let registry = RegistryView::new().with_sector(view);
         let chosen = search.choose_hosts(&registry, requester, limit as usize, self.post.now());
+
+        // Keep the best hosts whose heartbeats fit in one message, but at least one.
         let mut sizes: BTreeMap<NodeId, usize> = chosen.iter().map(|host| (*host, 0)).collect();
         for committed in &batches {
             if let Some(size) = sizes.get_mut(&committed.signed.batch.host) {
@@ -327,6 +345,7 @@ impl HostSearch {
             }
             hosts.insert(host);
         }
+
         let batches = batches
             .iter()
             .filter(|committed| hosts.contains(&committed.signed.batch.host));

@@ -119,6 +119,7 @@ impl SectorService {
                 self.handle.registry().evict();
             }
             self.dial_leads(&control);
+
             if !self.handle.is_retired() && (self.is_left_behind)() {
                 tracing::warn!(
                     "node software is outdated; it will not host agents or lead clusters until it \
@@ -126,6 +127,7 @@ impl SectorService {
                 );
                 self.handle.retire();
             }
+
             let is_hurried = self.refresh_replicas();
             tokio::select! {
                 () = self.stop.cancelled() => return,
@@ -142,6 +144,7 @@ impl SectorService {
         let is_same = before
             .as_ref()
             .is_some_and(|seen| Arc::ptr_eq(seen, &roster));
+
         let me = self.handle.post().me();
         let is_ordinary = self.handle.post().is_ordinary();
         if std::mem::replace(&mut self.is_ordinary, is_ordinary) != is_ordinary || !is_same {
@@ -149,6 +152,7 @@ impl SectorService {
             self.handle.voter_groups().on_topology(&roster);
             self.handle.changes().notify();
         }
+
         self.leave_groups(&roster).await;
         // Retry groups that failed to start, even if the topology has not changed.
         let missing: Vec<SectorId> = roster
@@ -181,6 +185,7 @@ impl SectorService {
                 }
             }
         }
+
         if !is_same {
             self.delete_old_groups(&roster, before.as_deref()).await;
         }
@@ -239,6 +244,7 @@ impl SectorService {
         if control.is_membership_closed() {
             return;
         }
+
         // The hub service redials the voters of this sector, with backoff.
         let served = if is_ordinary {
             roster.nodes.get(&me).and_then(|node| node.record.sector)
@@ -261,6 +267,7 @@ impl SectorService {
                     .flat_map(|lease| lease.deputy.into_iter().chain([lease.lead])),
             );
         }
+
         for peer in wanted
             .into_iter()
             .filter(|node| *node != me)
@@ -283,6 +290,7 @@ impl SectorService {
         };
         let left: Vec<(SectorId, GroupId)> =
             self.voting.clone().into_iter().filter(is_over).collect();
+
         for (sector, group) in left {
             // The only error is that the group has already stopped.
             self.groups.stop(group).await.ok();
@@ -307,6 +315,7 @@ impl SectorService {
             }) {
                 continue;
             }
+
             let sector = record.id;
             let is_replaced =
                 record.replaced > 0 && !record.voters.contains(&self.handle.post().me());
@@ -343,6 +352,7 @@ impl SectorService {
                     .get(sector)
                     .is_none_or(|known| generation_of(known.term) < generation);
             is_hurried |= refreshed.is_none() || is_leaderless;
+
             let is_stuck = self
                 .handle
                 .registry()
@@ -356,6 +366,7 @@ impl SectorService {
                 self.handle.fetcher().refresh_soon(sector);
             }
         }
+
         // For other sectors, wait for summaries unless a caller needs the coordinator now. Querying
         // every sector would connect every node to every other.
         let mut wanted = self.handle.coordinators().take_wanted();
@@ -368,6 +379,7 @@ impl SectorService {
             .into_iter()
             .chain(wanted)
             .collect();
+
         let halves_us =
             (summary_period_us(roster.sectors.len()) / 2).saturating_mul(LEADER_SILENT_HALVES);
         let (silent_us, lookups) = if self.is_ordinary {
@@ -387,6 +399,7 @@ impl SectorService {
                     .leader_heard(**sector)
                     .is_none_or(|heard| now.since_us(heard) > silent_us)
             });
+
         for sector in unheard
             .filter(|sector| !self.voting.contains_key(sector))
             .take(lookups)

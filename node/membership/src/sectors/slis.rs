@@ -89,6 +89,7 @@ impl SliCollector {
                 }
             }
         };
+
         // Collect in a separate loop, so that a slow voter does not delay sampling or saving.
         let publish = async {
             for turn in (0..SAMPLES_PER_SAVE * ORDINARY_SLOWDOWN).cycle() {
@@ -107,6 +108,7 @@ impl SliCollector {
                 }
             }
         };
+
         futures::future::join3(count, publish, self.collect_daily()).await;
     }
 
@@ -121,6 +123,7 @@ impl SliCollector {
             let (sum, unresponsive) = self
                 .gather(self.voters_of(&sectors), Window::Each(Granularity::Day))
                 .await;
+
             // Just after a start, the node may not know its sectors or reach their voters yet.
             let is_complete = !sectors.is_empty() && unresponsive.is_empty();
             let interval = DAILY_INTERVAL.saturating_mul(if self.post.is_ordinary() {
@@ -139,6 +142,7 @@ impl SliCollector {
             } else {
                 backoff.delay(retries)
             };
+
             self.store.set_daily(DailyCounts {
                 sectors,
                 days: sum.periods,
@@ -163,6 +167,7 @@ impl SliCollector {
         let now = self.post.now();
         let coordinated = self.voter_groups.coordinated();
         meters.retain(|sector, _| coordinated.contains(sector));
+
         for sector in coordinated {
             let (uptime, work) = meters
                 .entry(sector)
@@ -174,6 +179,7 @@ impl SliCollector {
                 &AvailabilitySample::of(&view, &self.health.view().down, may_be_absent, now),
             );
             counts.merge(&work.count(now, view.iter().map(AsRef::as_ref)));
+
             self.store
                 .write(sector, |history| history.add(now, &counts));
         }
@@ -247,6 +253,7 @@ impl SliCollector {
             .map(ask)
             .buffer_unordered(CONCURRENT_REQUESTS_MAX);
         let mut answers = pin!(answers.take_until(tokio::time::sleep(GATHER_TIMEOUT)));
+
         let mut sum = SliExcerpt::default();
         while let Some((question, answer)) = answers.next().await {
             if let Some(excerpt) = answer {

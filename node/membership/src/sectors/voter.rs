@@ -92,6 +92,7 @@ pub(super) async fn start(
     let voter_state = SharedVoterState::new(sector);
     let config = groups.preset(members::group_of(roster, sector));
     let generation = config.id.generation;
+
     // Only a generation's original voters bootstrap its group. Later voters are added by its
     // existing members.
     let founds = roster
@@ -101,10 +102,12 @@ pub(super) async fn start(
     if sectors.post().control().is_membership_closed() {
         voter_state.lock().coordinator.defer_routine_heartbeats();
     }
+
     let app = SectorApp::new(sector, generation, voter_state.clone());
     let group = groups
         .start(config, electorate(sectors.post(), sector), Box::new(app))
         .await?;
+
     let members = members::voters(roster, sector)
         .iter()
         .map(|voter| voter.0)
@@ -126,6 +129,7 @@ pub(super) async fn start(
             }
         }
     });
+
     let voter = Voter {
         sector,
         sectors: sectors.clone(),
@@ -168,6 +172,7 @@ impl Voter {
             if !self.is_current(&self.sectors.post().roster().load()) {
                 return;
             }
+
             self.tick();
             if self.leads_without_proof() {
                 tracing::info!(sector = %self.sector, "voters or their keys changed; restarting \
@@ -181,6 +186,7 @@ impl Voter {
                 groups.stop(self.group.id()).await.ok();
                 return;
             }
+
             let until = self.until_due();
             tokio::select! {
                 () = stop.cancelled() => return,
@@ -228,6 +234,7 @@ impl Voter {
             .chain(announce)
             .min()
             .map(|due| due.since_us(now));
+
         match wait_us
             .map(|wait_us| Duration::from_micros(wait_us.max(MIN_POLL_GAP_US).unsigned_abs()))
         {
@@ -243,6 +250,7 @@ impl Voter {
         self.follow_members();
         self.refresh_replica(now);
         self.watch_progress(now);
+
         let stamp = self.sectors.post().stamp();
         let view = self.sectors.registry().view(self.sector);
         let actions = {
@@ -260,6 +268,8 @@ impl Voter {
                 .coordinator
                 .poll(now, stamp, &voter_state.state, &view)
         };
+
+        // Only an elected coordinator acts, because its messages carry the proof of its election.
         let Some(claim) = self
             .claim
             .clone()
@@ -267,6 +277,7 @@ impl Voter {
         else {
             return;
         };
+
         for action in actions {
             self.act(action, &claim);
         }
@@ -290,6 +301,7 @@ impl Voter {
             {
                 tracing::debug!(term = leadership.term, leader = ?leadership.leader, "Raft term or leader changed");
             }
+
             self.claim_for = Some((leadership, roster));
             self.claim = self.group.election_proof().map(|proof| {
                 let term = sector_term(self.group.id().generation, proof.term);
@@ -307,6 +319,7 @@ impl Voter {
                 }
             });
         }
+
         if let Some(claim) = &self.claim {
             self.sectors.coordinators().on_leader(self.sector, claim);
         }
@@ -335,6 +348,7 @@ impl Voter {
     fn is_stale_leader(&mut self) -> bool {
         let now = self.sectors.post().now();
         let own = self.leadership();
+
         let is_later = |known: Coordinator| {
             known.term > own.term && generation_of(known.term) == self.group.id().generation
         };
@@ -344,6 +358,7 @@ impl Voter {
                 .coordinators()
                 .get(self.sector)
                 .is_some_and(is_later);
+
         if !is_superseded {
             self.superseded_since = None;
             return false;
@@ -361,10 +376,12 @@ impl Voter {
             leader,
             is_leader,
         } = self.group.leadership();
+
         let voters = members::voters(&roster, self.sector);
         let is_up = |voter: &&NodeId| {
             **voter == self.sectors.post().me() || self.sectors.post().reaches(**voter)
         };
+
         // An honest leader commits no lease without a quorum, a cluster or a candidate, which may
         // be the leader itself.
         let expects_leases = |leader: &u64| {
@@ -375,6 +392,7 @@ impl Voter {
                     .any(|cluster| !cluster.agents.is_empty())
                 && roster.is_connectable(NodeId(*leader))
         };
+
         let newest = self
             .voter_state
             .lock()
@@ -384,6 +402,7 @@ impl Voter {
             .map(|lease| lease.fencing)
             .max()
             .unwrap_or_default();
+
         if let Some(stalled) = self.stall_watch.poll(
             now,
             leader.filter(expects_leases),
@@ -403,6 +422,7 @@ impl Voter {
             self.group
                 .suspend(stalled, OffenceKind::Stalled, term, evidence);
         }
+
         let offences = self.group.offences();
         self.voter_state.lock().offences = offences;
     }
@@ -414,6 +434,7 @@ impl Voter {
         if !self.group.is_leader() || !self.is_current(&roster) {
             return;
         }
+
         let named: BTreeSet<u64> = members::voters(&roster, self.sector)
             .iter()
             .map(|node| node.0)
@@ -422,6 +443,8 @@ impl Voter {
         if named.is_empty() || named == present {
             return;
         }
+
+        // Only one change of membership runs at a time.
         let Ok(place) = Arc::clone(&self.changing).try_acquire_owned() else {
             return;
         };
@@ -458,6 +481,7 @@ impl Voter {
         let voter_state = &mut *voter_state;
         let term = voter_state.coordinator.term();
         let has_applied_all = voter_state.state.applied().term == leadership.term;
+
         if leadership.is_leader && has_applied_all {
             if term != Some(leadership.term) {
                 let roster = self.sectors.post().roster().load();
@@ -467,6 +491,7 @@ impl Voter {
                 voter_state
                     .coordinator
                     .on_elected(leadership.term, &voter_state.state, now);
+
                 // This node dialled every voter during the election, so treat a disconnected voter
                 // as down. Otherwise a crashed coordinator's cluster leases would be renewed once
                 // more. In a private mesh, the same holds for every member.
@@ -481,6 +506,10 @@ impl Voter {
                         voter_state.coordinator.on_down(node);
                     }
                 }
+
+                // The sector had no coordinator since its last lease ended, which counts against
+                // its SLOs.
+
                 if let Some(leased_until) = voter_state
                     .state
                     .leases()
@@ -496,6 +525,7 @@ impl Voter {
                         history.on_takeover(now, leased_until, agents)
                     });
                 }
+
                 let until = now.plus_us(ANNOUNCE_FOR_US);
                 self.announce = Some(Announce {
                     next: now,
@@ -524,6 +554,7 @@ impl Voter {
             .sectors
             .registry()
             .is_public_replica(self.sector, Replica::has_peer_updates);
+
         let delta = {
             let voter_state = self.voter_state.lock();
             // A peer may have forged the replica's position, so replace the replica once this voter
@@ -540,6 +571,7 @@ impl Voter {
             }
             SectorDelta::of(&voter_state.state, have)
         };
+
         if let Err(error) = self.sectors.registry().follow(delta, Trust::OwnVoter, now) {
             tracing::warn!(%error, sector = %self.sector, "failed to update the sector replica from the local voter");
         }
@@ -575,6 +607,7 @@ impl Voter {
                 {
                     self.sectors.on_health(self.sector, health.clone());
                 }
+
                 let word = SectorGossip::Summary {
                     claim: claim.clone(),
                     summary,
@@ -616,6 +649,7 @@ impl Voter {
                 .count_drops("sector-proposals", 1);
             return;
         };
+
         let group = self.group.clone();
         let bytes = entry.encode();
         let sector = self.sector;
@@ -635,6 +669,7 @@ impl Voter {
         let Some(announce) = self.announce.filter(|announce| announce.next <= now) else {
             return;
         };
+
         let is_new = now <= announce.until;
         // In a large mesh summaries are rare, so announcements continue as keepalives.
         if is_new
@@ -653,6 +688,7 @@ impl Voter {
                 .mesh
                 .on_announcement(now, self.sector);
         }
+
         let gap_us = if is_new {
             ANNOUNCE_BACKOFF.delay_us(announce.sent).cast_signed()
         } else {

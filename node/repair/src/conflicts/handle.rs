@@ -67,6 +67,7 @@ impl ConflictHandle {
             Some(sector) => vec![sector],
             None => self.mesh.roster().sectors.keys().copied().collect(),
         };
+
         let ask = |sector| async move {
             (
                 sector,
@@ -76,6 +77,7 @@ impl ConflictHandle {
         let mut answers = stream::iter(sectors)
             .map(ask)
             .buffered(CONCURRENT_REQUESTS_MAX);
+
         let mut list = ConflictList::default();
         while let Some((sector, answer)) = answers.next().await {
             match answer {

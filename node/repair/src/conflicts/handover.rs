@@ -58,6 +58,7 @@ pub(super) async fn run(hub: &ConflictHandle, dir: &Path) {
                 }
             }
         }
+
         for (&sector, handover) in &mut handovers {
             handover.follow(hub.mesh.sectors().voter_groups().state(sector));
             if let Err(error) = handover.save().await {
@@ -67,6 +68,7 @@ pub(super) async fn run(hub: &ConflictHandle, dir: &Path) {
                 tracing::debug!(%error, %sector, "cannot hand over the conflict log; will retry");
             }
         }
+
         handovers.retain(|sector, _| voted_in.contains(sector));
         shared_tick::sleep(POLL_INTERVAL).await;
     }
@@ -130,6 +132,7 @@ impl Handover {
         if running != Some(generation) || is_recent {
             return Ok(());
         }
+
         let pending = self.copy.pending(generation);
         let mut unconfirmed = Vec::new();
         for page in pending.chunks(RECORDS_PER_REQUEST) {
@@ -142,6 +145,7 @@ impl Handover {
             let refused = page.iter().zip(logged).filter(|(_, is_logged)| !is_logged);
             unconfirmed.extend(refused.map(|(case, _)| case.clone()));
         }
+
         self.is_saved &= unconfirmed.len() == pending.len();
         self.copy.on_inherited(generation, unconfirmed);
         self.sent = Some((generation, now));

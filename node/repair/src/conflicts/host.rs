@@ -17,20 +17,25 @@ impl ConflictHandle {
         let roster = self.mesh.roster();
         let post = self.mesh.post();
         let harness = self.arrival.harness();
+
         let named = challenge
             .agents
             .iter()
             .take(BATCH_MAX)
             .filter_map(|agent| roster.agents.get(agent));
+
+        // Only a voter of an agent's sector may challenge it.
         let meant = named.filter(|agent| {
             agent.node == post.me() && voters(&roster, agent.cluster.sector).contains(&from)
         });
         let agents: Vec<AgentId> = meant.map(|agent| agent.id).collect();
+
         if challenge.reloads && !agents.is_empty() {
             self.arrival
                 .reload_context(&agents)
                 .map_err(ConflictError::refused)?;
         }
+
         let input = challenge.input;
         let context = self.arrival.context_hash(post.context());
         let testify = |agent| {

@@ -135,6 +135,7 @@ impl LogWriter<'_> {
         suspicions.retain(|suspicion| {
             suspicion.work.is_none() || !self.read(|log| log.has_run(&suspicion.observation))
         });
+
         let mut conflicts = Box::pin(
             self.hub
                 .verify_suspicions(self.sector, reporter, suspicions),
@@ -143,6 +144,7 @@ impl LogWriter<'_> {
         if conflicts.is_empty() {
             return Ok(());
         }
+
         let _turn = self.voter_state.turn().await;
         let mut intake = self.read(|log| Intake::new(log, self.hub.now()));
         conflicts.retain(|conflict| {
@@ -154,6 +156,7 @@ impl LogWriter<'_> {
             }
             false
         });
+
         let Some(worst) = conflicts.iter().max_by_key(|it| it.severity()).cloned() else {
             return Ok(());
         };
@@ -163,6 +166,7 @@ impl LogWriter<'_> {
             conflicts.len()
         );
         self.commit(SectorEntry::Conflicts(conflicts)).await?;
+
         let journal = self.hub.mesh.journal();
         let subject = Scope::Agent(worst.agent);
         match worst.ruling() {
@@ -195,6 +199,7 @@ impl LogWriter<'_> {
             );
             return Err(ConflictError::Refused(reason));
         }
+
         let _turn = self.voter_state.turn().await;
         let mut records: Vec<Case> = self.read(|log| {
             history
@@ -203,6 +208,7 @@ impl LogWriter<'_> {
                 .cloned()
                 .collect()
         });
+
         if !self.is_trusted(from)? {
             let mut tallies = self.hub.tallies.lock();
             records =
@@ -211,6 +217,7 @@ impl LogWriter<'_> {
                     .or_default()
                     .confirm(voters(&roster, sector), from, records);
         }
+
         if records.is_empty() {
             Ok(())
         } else {
@@ -234,17 +241,20 @@ impl LogWriter<'_> {
         if id.sector != self.sector {
             return Err(ConflictError::NoConflict(id));
         }
+
         let reason = format!(
             "conflict {id} resolved by an operator: {:?}",
             signed.order.reason
         );
         let resolution = Resolution::from(signed);
+
         let _turn = self.voter_state.turn().await;
         self.case(id.number)?
             .admits(&resolution)
             .map_err(ConflictError::refused)?;
         self.commit(SectorEntry::Resolutions(vec![(id.number, resolution)]))
             .await?;
+
         let case = self.case(id.number)?;
         self.hub.mesh.journal().info(
             ChangeKind::Conflict,
@@ -272,12 +282,14 @@ impl LogWriter<'_> {
         if held.is_empty() {
             return Ok(());
         }
+
         let intake = self.read(|log| Intake::new(log, self.hub.now()));
         held.retain(|(_, agent)| intake.may_reload(*agent));
         let answers = self
             .hub
             .challenge(held.iter().map(|(_, agent)| *agent).collect(), true)
             .await;
+
         let expected = self
             .hub
             .arrival
@@ -287,6 +299,7 @@ impl LogWriter<'_> {
                 .get(agent)
                 .is_some_and(|answer| answer.response.context == expected)
         });
+
         let cases = held.into_iter().map(|(number, _)| number).collect();
         self.release(cases, Rule::Reload).await
     }

@@ -20,6 +20,7 @@ impl ConflictHandle {
                 .get(&agent)
                 .map(|record| record.node)
         };
+
         let mut sectors: BTreeMap<SectorId, Vec<Suspicion>> = BTreeMap::new();
         for suspicion in self.arrival.take_suspicions(kind, host_of) {
             match self.sector_of(suspicion.agent) {
@@ -27,6 +28,7 @@ impl ConflictHandle {
                 Err(_) => self.count_drop("conflict-unfounded"),
             }
         }
+
         stream::iter(sectors)
             .for_each_concurrent(CONCURRENT_REQUESTS_MAX, |(sector, all)| {
                 self.report_to(sector, kind, all)

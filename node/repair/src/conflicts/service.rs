@@ -85,6 +85,7 @@ async fn serve(hub: &ConflictHandle, inbox: &mut Inbox) {
         let Some(request) = hub.mesh.post().decode_inbound(&mut inbound) else {
             continue;
         };
+
         let rule = match &request {
             Ok(ConflictRequest::Challenge(_)) => &access::CONFLICT_CHALLENGE,
             Ok(ConflictRequest::Report { .. }) | Err(_) => &access::CONFLICT_REPORT,
@@ -99,6 +100,7 @@ async fn serve(hub: &ConflictHandle, inbox: &mut Inbox) {
         else {
             continue;
         };
+
         let span = tracing::debug_span!("peer", %peer);
         let reason = match (admitted, request, hub.mesh.roster().node_of(&peer)) {
             (Err(over), ..) => over.to_string(),
@@ -118,6 +120,7 @@ async fn serve(hub: &ConflictHandle, inbox: &mut Inbox) {
                 continue;
             }
         };
+
         tracing::debug!(parent: &span, reason, "refused a conflict request");
         reply.refuse(&reason);
     }
@@ -129,6 +132,7 @@ async fn review(hub: &ConflictHandle) {
     let mut watches: BTreeMap<SectorId, ContextWatch> = BTreeMap::new();
     loop {
         shared_tick::sleep(REVIEW_EVERY).await;
+
         let mesh = &hub.mesh;
         let coordinated = hub.mesh.sectors().voter_groups().coordinated();
         watches.retain(|sector, _| coordinated.contains(sector));
@@ -143,6 +147,7 @@ async fn review(hub: &ConflictHandle) {
             {
                 hub.arrival.suspect(suspicion);
             }
+
             if let Ok(log_writer) = hub.log_writer(sector)
                 && let Err(error) = log_writer.reload(None).await
             {
@@ -159,6 +164,7 @@ async fn follow(hub: &ConflictHandle) {
     loop {
         let held = hub.mesh.sectors().registry().quarantined();
         let counts = hub.counts();
+
         let before = hub.arrival.set_quarantined(&held);
         if let Some((subject, reason)) = change(&held, &before, "a conflict was upheld") {
             journal.warn(ChangeKind::Quarantine, subject, "quarantined", reason);
@@ -166,6 +172,7 @@ async fn follow(hub: &ConflictHandle) {
         if let Some((subject, reason)) = change(&before, &held, "the conflict was closed") {
             journal.info(ChangeKind::Quarantine, subject, "released", reason);
         }
+
         if counts.urgent > std::mem::replace(&mut urgent, counts.urgent) {
             let reason = format!(
                 "urgent conflicts waiting for an operator: {urgent}; see \
@@ -173,6 +180,7 @@ async fn follow(hub: &ConflictHandle) {
             );
             journal.warn(ChangeKind::Conflict, Scope::Global, "urgent", reason);
         }
+
         hub.mesh
             .post()
             .metrics()

@@ -42,6 +42,8 @@ impl ConflictHandle {
         if suspicions.len() < told {
             tracing::debug!(%reporter, reported = told, kept = suspicions.len(), "dropped unfounded suspicions");
         }
+
+        // Challenge the agents that are accused of a wrong digest or context.
         let is_asked = |it: &Observation| {
             matches!(it, Observation::Digest { .. } | Observation::Context { .. })
         };
@@ -51,6 +53,7 @@ impl ConflictHandle {
             .map(|it| it.agent)
             .collect();
         let answers = self.challenge(asked, false).await;
+
         let mut conflicts = Vec::new();
         for Suspicion {
             agent,
@@ -80,6 +83,7 @@ impl ConflictHandle {
                 }
                 (_, Some(answer), _) => Finding::Asked(answer),
             };
+
             conflicts.push(Conflict {
                 at: self.now(),
                 agent,
@@ -91,6 +95,7 @@ impl ConflictHandle {
         Ok(conflicts)
     }
 
+    /// Returns whether `reporter` is in a position to have made this observation.
     fn is_founded(&self, sector: SectorId, reporter: NodeId, suspicion: &Suspicion) -> bool {
         let roster = self.mesh.roster();
         let post = self.mesh.post();
@@ -101,6 +106,7 @@ impl ConflictHandle {
         else {
             return false;
         };
+
         let leads = self
             .mesh
             .lead_of(agent.cluster)
@@ -132,12 +138,14 @@ impl ConflictHandle {
         for agent in agents.iter().filter_map(|agent| roster.agents.get(agent)) {
             hosts.entry(agent.node).or_default().insert(agent.id);
         }
+
         // The random input is all that prevents the replay of an earlier answer.
         let mut input = Hash::ZERO;
         if let Err(error) = getrandom::fill(&mut input.0) {
             tracing::warn!(%error, "cannot challenge agents without a random input");
             return BTreeMap::new();
         }
+
         let ask = |(host, agents)| {
             self.challenge_host(
                 host,
@@ -166,6 +174,7 @@ impl ConflictHandle {
         if let Err(error) = &answer {
             tracing::debug!(node = %host, reason = error.excerpt(), "a host did not answer a challenge");
         }
+
         let (Ok(answers), Some(key)) = (answer, post.host_key(host)) else {
             return Vec::new();
         };
@@ -180,6 +189,8 @@ impl ConflictHandle {
 
     async fn re_execute(&self, reporter: NodeId, work: Work) -> Result<Finding, ConflictError> {
         let begun_us = monotonic_us();
+
+        // A re-execution is expensive, so its reporter must wait in proportion to the time it took.
         let cooldowns = || self.cooldowns.lock();
         {
             let mut cooldowns = cooldowns();
@@ -191,6 +202,7 @@ impl ConflictHandle {
             }
             cooldowns.insert(reporter, begun_us + RUNNING_US);
         }
+
         let output = self.tasks.re_execute(reporter, work).await;
         let ended_us = monotonic_us();
         cooldowns().insert(reporter, ended_us + (ended_us - begun_us) * COOLDOWN_FACTOR);

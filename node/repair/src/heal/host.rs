@@ -90,6 +90,7 @@ impl Healer {
             let Some(reply) = inbound.reply.take() else {
                 continue;
             };
+
             let admit = || {
                 let pass = inbound
                     .admit(&access::HEAL.quota)
@@ -98,6 +99,7 @@ impl Healer {
                     .map_err(|refusal| refusal.to_string())?;
                 Ok::<_, String>((self.clone(), pass))
             };
+
             match admit() {
                 Ok((healer, pass)) => drop(supervise::spawn("heal-host", async move {
                     let steps = healer.repair_hosted(&request).await;
@@ -165,11 +167,13 @@ impl Healer {
         let is_dry = request.is_dry();
         let mut steps = Vec::new();
         agents.retain(|agent| request.scope().covers(agent.id, agent.cluster));
+
         let _turn = if is_dry {
             None
         } else {
             Some(self.turn.lock().await)
         };
+
         for agent in agents
             .iter()
             .filter(|agent| Replicator::has_checkpoint(agent))
@@ -189,6 +193,7 @@ impl Healer {
         let step = |outcome, detail: &str| {
             HealStep::new(HealAction::Checkpoint, Scope::Agent(agent), outcome, detail)
         };
+
         if request.is_dry() {
             let is_lost = self
                 .replicator
@@ -205,6 +210,7 @@ impl Healer {
                 },
             );
         }
+
         // Restoring without a quorum of replicas may discard newer state. Allow it only if the
         // command names this agent explicitly. It must not be a side effect of healing a
         // partitioned sector.
@@ -232,6 +238,7 @@ impl Healer {
         let me = self.replicator.mesh.me();
         let name = attached.row(agent)?.name;
         let is_present = || attached.row(agent).is_some_and(|row| row.is_present);
+
         let (outcome, detail) = if is_present() {
             (HealOutcome::Healthy, format!("{name} is running"))
         } else if attached.absence(agent) == Some(Absence::Unsupervised) {
@@ -258,6 +265,7 @@ impl Healer {
                 ),
             }
         };
+
         Some(HealStep::new(
             HealAction::Restart,
             Scope::Agent(agent),

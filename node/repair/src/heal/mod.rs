@@ -50,6 +50,7 @@ pub fn start(
         attached: attached.clone(),
         replica_dir: folder.clone(),
     };
+
     let roster = post.roster().clone();
     let metrics = post.metrics().clone();
     let held = ReplicaStore {
@@ -60,6 +61,7 @@ pub fn start(
         metrics,
     };
     let healer = Healer::new(replicator);
+
     let copies = post.control().accept(lanes::CHECKPOINT)?;
     let orders = post.control().accept(lanes::HEAL)?;
     let kept = (healer.clone(), held, copies, orders, stop.clone());

@@ -81,6 +81,7 @@ impl<'a> HealRun<'a> {
         self.roles().await;
         self.contexts().await;
         self.breakers();
+
         if !self.request.is_dry() {
             for step in self
                 .report
@@ -103,6 +104,7 @@ impl<'a> HealRun<'a> {
                 &self.report,
             );
         }
+
         self.report
     }
 
@@ -119,6 +121,7 @@ impl<'a> HealRun<'a> {
     async fn hosts(&mut self) {
         let registry = self.mesh.registry();
         let now = self.mesh.now();
+
         // If there are too many hosts, prefer those with the most inactive or attached agents.
         let mut urgency: BTreeMap<NodeId, usize> = BTreeMap::new();
         for agent in &self.agents {
@@ -133,10 +136,12 @@ impl<'a> HealRun<'a> {
         {
             urgency.entry(holder).or_default();
         }
+
         let mut hosts: Vec<NodeId> = urgency.keys().copied().collect();
         hosts.sort_by_key(|host| std::cmp::Reverse(urgency.get(host)));
         self.report.unchecked += hosts.drain(hosts.len().min(HOSTS_MAX)..).count();
         hosts.sort_unstable();
+
         let answers = join_all(hosts.iter().map(|host| self.visit(*host))).await;
         for (host, answer) in hosts.into_iter().zip(answers) {
             let hosted = self
@@ -144,6 +149,8 @@ impl<'a> HealRun<'a> {
                 .iter()
                 .filter(|agent| agent.node == host)
                 .count();
+
+            // A refusal also shows that the host is running.
             let is_there = matches!(
                 answer,
                 Ok(_)
@@ -162,6 +169,7 @@ impl<'a> HealRun<'a> {
                     ),
                 ),
             };
+
             self.answered.insert(host, is_there);
             self.report.steps.push(HealStep::new(
                 HealAction::Probe,
@@ -178,38 +186,31 @@ impl<'a> HealRun<'a> {
         if host == self.mesh.me() {
             return Ok(self.healer.repair_hosted(&self.request).await);
         }
+
         let scope = self.request.scope();
-        let planned = self.ask(host, DryRun { scope }).await?;
+        let mut planned = self.ask(host, DryRun { scope }).await?;
         let signed = match &self.request {
             HealRequest::Order { signed } if !planned.is_empty() => signed.clone(),
             _ => return Ok(planned),
         };
+
         // Report a slow repair as failed steps instead of an error. The host just answered the dry
         // run, but an error would mark it as down. Its roles would then count as vacant, and a
         // breaker could stay open.
-        Ok(self
-            .ask(host, Order { signed })
-            .await
-            .unwrap_or_else(|error| {
-                let detail = one_line(&format!(
-                    "node {host} did not report its repair results: {error}"
-                ));
-                let unknown = |step| HealStep {
-                    outcome: HealOutcome::Failed,
-                    detail: detail.clone(),
-                    ..step
-                };
-                planned
-                    .into_iter()
-                    .map(|step| {
-                        if step.outcome == HealOutcome::Planned {
-                            unknown(step)
-                        } else {
-                            step
-                        }
-                    })
-                    .collect()
-            }))
+        let error = match self.ask(host, Order { signed }).await {
+            Ok(steps) => return Ok(steps),
+            Err(error) => error,
+        };
+        let detail = one_line(&format!(
+            "node {host} did not report its repair results: {error}"
+        ));
+        for step in &mut planned {
+            if step.outcome == HealOutcome::Planned {
+                step.outcome = HealOutcome::Failed;
+                step.detail.clone_from(&detail);
+            }
+        }
+        Ok(planned)
     }
 
     async fn ask(
@@ -238,6 +239,7 @@ impl<'a> HealRun<'a> {
             .copied()
             .filter(|role_scope| self.holder(*role_scope).is_none())
             .collect();
+
         let filled = async {
             while !self.request.is_dry()
                 && vacant
@@ -250,6 +252,7 @@ impl<'a> HealRun<'a> {
         };
         // Roles that are still vacant are reported below.
         let _ = timeout(FAILOVER_TIMEOUT, filled).await;
+
         for role_scope in roles {
             let (action, role, remedy) = match role_scope {
                 Scope::Sector(_) => (
@@ -264,6 +267,7 @@ impl<'a> HealRun<'a> {
                     "the sector's coordinator must appoint one",
                 ),
             };
+
             let (outcome, detail) = match self.holder(role_scope) {
                 Some(node) if vacant.contains(&role_scope) => (
                     HealOutcome::Repaired,
@@ -304,6 +308,7 @@ impl<'a> HealRun<'a> {
         let mut held: Vec<AgentId> = self.agents.iter().map(|agent| agent.id).collect();
         held.retain(|agent| registry.state(*agent, now) == Some(AgentState::Quarantined));
         self.report.unchecked += held.drain(held.len().min(CONTEXTS_MAX)..).count();
+
         // Reload in chunks, because a coordinator limits the concurrent requests from each node.
         for some in held.chunks(16) {
             let steps = join_all(some.iter().map(|agent| self.reload(*agent))).await;
@@ -315,6 +320,7 @@ impl<'a> HealRun<'a> {
         let step = |outcome, detail: &str| {
             HealStep::new(HealAction::Sync, Scope::Agent(agent), outcome, detail)
         };
+
         if self.request.is_dry() {
             return step(
                 HealOutcome::Planned,
@@ -340,6 +346,7 @@ impl<'a> HealRun<'a> {
             if !is_within(scope, target) {
                 continue;
             }
+
             let hosts: BTreeSet<NodeId> = self
                 .agents
                 .iter()
@@ -350,6 +357,7 @@ impl<'a> HealRun<'a> {
                 .iter()
                 .filter_map(|host| self.answered.get(host).copied())
                 .collect();
+
             let step = reset(scope, breaker.is_manual, &probes);
             if step.outcome == HealOutcome::Planned {
                 self.report.closable.push(scope);
@@ -383,6 +391,7 @@ fn sanitise_steps(steps: Vec<HealStep>, own: impl Iterator<Item = AgentId>) -> V
 fn reset(scope: Scope, is_manual: bool, probes: &[bool]) -> HealStep {
     let there = probes.iter().filter(|is_there| **is_there).count();
     let asked = probes.len();
+
     let (outcome, detail) = if is_manual {
         (
             HealOutcome::Skipped,

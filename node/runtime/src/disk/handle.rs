@@ -91,10 +91,12 @@ impl DiskHandle {
             read_only_bytes,
             resume_bytes,
         } = self.0.limits;
+
         let path = self.0.path.display();
         let free = mib(free_bytes);
         let total = mib(total_bytes);
         let has = format!("the disk of {path} has {free} MiB free of {total}");
+
         match state {
             DiskState::Writable => format!("{has}: enough free space"),
             DiskState::Low => format!(

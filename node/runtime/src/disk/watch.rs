@@ -83,6 +83,7 @@ impl DiskWatch {
             DiskState::ReadOnly => DiskState::ReadOnly,
             DiskState::Writable | DiskState::Low => DiskState::Low,
         };
+
         let is_due = self
             .told
             .is_none_or(|told| now.0.saturating_sub(told.0) >= REMIND_MS);

@@ -56,6 +56,7 @@ impl ProcessGroups {
         if let Some(groups) = made.as_ref() {
             return Ok(groups.clone());
         }
+
         let groups = GroupSet::new(GroupSetConfig {
             me: me.0,
             store_id: self.store_id,
@@ -66,6 +67,7 @@ impl ProcessGroups {
             )),
             check: check_by_ledger(self.roster.clone()),
         });
+
         for (lane, rule) in [
             (lanes::RAFT, access::RAFT),
             (lanes::RAFT_APPEND, access::RAFT_APPEND),
@@ -76,6 +78,7 @@ impl ProcessGroups {
                 transport::serve(inbox, rule, groups.clone(), self.roster.clone()),
             );
         }
+
         *made = Some(groups.clone());
         Ok(groups)
     }

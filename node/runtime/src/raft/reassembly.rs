@@ -79,6 +79,7 @@ impl Reassembly {
         let (is_last, bytes) = rest.split_first().ok_or(ChunkError::Malformed)?;
         let hash = Hash(*hash);
         let offset = u32::from_be_bytes(*offset) as usize;
+
         if self
             .installing
             .get(&sender)
@@ -96,6 +97,7 @@ impl Reassembly {
                 },
             );
         }
+
         let partial = self
             .partial
             .get_mut(&sender)
@@ -105,11 +107,13 @@ impl Reassembly {
         if total_bytes > REQUEST_BYTES_MAX {
             return Err(ChunkError::TooLarge(total_bytes));
         }
+
         partial.bytes.extend_from_slice(bytes);
         partial.heard = now;
         if *is_last == 0 {
             return Ok(None);
         }
+
         let request = Arc::new(std::mem::take(&mut partial.bytes));
         self.partial.remove(&sender);
         self.installing.insert(sender, Arc::downgrade(&request));

@@ -76,6 +76,7 @@ fn frames(
         body.put_slice(bytes);
         body.freeze()
     };
+
     if lane == RaftLane::Snapshot && request.len() > CHUNK_BYTES {
         return Box::new(chunks(request).map(move |chunk| frame(CHUNK_TAG, &chunk)));
     }
@@ -97,6 +98,7 @@ impl Transport for RaftTransport {
             let peer = peer.ok_or_else(|| {
                 TransportError::Unreachable(format!("node {target} is not on the ledger"))
             })?;
+
             let mut response = Bytes::new();
             for frame in frames(group, lane, &request) {
                 response = control
@@ -132,6 +134,7 @@ pub async fn serve(
         let Ok(permit) = Arc::clone(&serving).acquire_owned().await else {
             return;
         };
+
         let groups = groups.clone();
         let roster = roster.clone();
         let snapshots = Arc::clone(&snapshots);
@@ -171,10 +174,12 @@ async fn answer(
         reply.refuse("the sending node is not on the ledger: register it first");
         return;
     };
+
     if !is_chunk {
         reply.send(groups.handle(from.0, group, lane, request).await);
         return;
     }
+
     // The group checks its sender too, but only after this node has buffered the whole snapshot.
     let added = if groups.get(group).is_some() && is_voter(roster, from, group) {
         locked(snapshots).add((from, group), request, monotonic())

@@ -35,10 +35,12 @@ impl Roster {
             Some(sector) => sector.0.into(),
             None => jump_hash(mix(node, 0), sectors),
         };
+
         // Choose among the other sectors, so that the one after `own` is not chosen twice as often.
         let outside = jump_hash(mix(node, 1), sectors.saturating_sub(1));
         let others = (outside..sectors.saturating_sub(1)).chain(0..outside);
         let others = others.map(move |other| other.saturating_add((other >= own).into()));
+
         let hubs = [own]
             .into_iter()
             .chain(others)

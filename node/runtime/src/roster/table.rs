@@ -88,6 +88,7 @@ impl<K: Ord + Copy, V: Clone> Table<K, V> {
             self.len = 1;
             return None;
         };
+
         let entries = Arc::make_mut(chunk);
         let place = match search(entries, &key) {
             Ok(place) => {
@@ -97,6 +98,7 @@ impl<K: Ord + Copy, V: Clone> Table<K, V> {
             }
             Err(place) => place,
         };
+
         let next = at.saturating_add(1);
         // Ids are assigned in ascending order, so almost every insert is an append.
         if next == chunks && place == entries.len() && place >= CHUNK {

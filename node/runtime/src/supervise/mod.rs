@@ -138,12 +138,14 @@ fn on_panic(info: &PanicHookInfo<'_>) {
         Some(label) => label.name,
         None => thread.name().unwrap_or("unnamed"),
     };
+
     let message = info.payload_as_str().unwrap_or("no message");
     let place = info.location().map(tracing::field::display);
     PANICS.with_label_values(&[task]).inc();
     // Skip the backtrace: symbolising it takes seconds, during which the other threads keep
     // running.
     tracing::error!(task, place, "panicked: {message}");
+
     // A panic on the main thread would end the process eventually anyway.
     let is_critical = match label {
         Some(label) => label.then == OnPanic::EndProcess,

@@ -110,6 +110,7 @@ pub fn subscriber(
             filter: filter.to_owned(),
             reason: error.to_string(),
         })?;
+
     let builder = tracing_subscriber::fmt()
         .with_env_filter(filter)
         .with_writer(move || writer.clone())

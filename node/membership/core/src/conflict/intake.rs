@@ -85,6 +85,7 @@ impl Intake {
         let kind = conflict.observation.kind();
         let receipt = receipt_id(conflict);
         let ruling = conflict.ruling().map(|(verdict, _)| verdict);
+
         if self.held.contains(&(agent, kind)) || receipt.is_some_and(|id| self.spent.contains(&id))
         {
             return Err(IntakeRefusal::Known);
@@ -95,21 +96,23 @@ impl Intake {
             {
                 return Err(IntakeRefusal::Known);
             }
-            if self
-                .by_reporter
-                .get(&(conflict.reporter, ruling))
-                .is_some_and(|said| *said >= REPORTER_BUDGET)
-                || self
-                    .today
-                    .get(&ruling)
-                    .is_some_and(|said| *said >= SECTOR_BUDGET)
-                || ruling.is_none() && self.open >= MAX_OPEN
-            {
+            if self.is_over_budget(conflict.reporter, ruling) {
                 return Err(IntakeRefusal::OverBudget);
             }
         }
+
         self.note(conflict, 0, ruling);
         Ok(())
+    }
+
+    fn is_over_budget(&self, reporter: NodeId, ruling: Ruling) -> bool {
+        let by_reporter = self.by_reporter.get(&(reporter, ruling));
+        by_reporter.is_some_and(|count| *count >= REPORTER_BUDGET)
+            || self
+                .today
+                .get(&ruling)
+                .is_some_and(|count| *count >= SECTOR_BUDGET)
+            || (ruling.is_none() && self.open >= MAX_OPEN)
     }
 
     /// Returns `true` if a context reload may lift this agent's quarantine.
@@ -138,6 +141,7 @@ impl Intake {
         let is_of_today = age_ms < PERIOD_MS;
         let holds =
             verdict == Some(ConflictDecision::Upheld) && conflict.observation.warrants_quarantine();
+
         if holds {
             self.held.insert((agent, kind));
         }
@@ -148,6 +152,7 @@ impl Intake {
         if convicts || holds || verdict == Some(ConflictDecision::Released) {
             self.spent.extend(receipt);
         }
+
         count(&mut self.open, is_open);
         if !convicts {
             count(

@@ -279,6 +279,7 @@ impl ConflictLog {
         {
             return;
         }
+
         self.known.insert(hash, case.number);
         self.counts.logged = self.counts.logged.saturating_add(1);
         self.counts.open = self.counts.open.saturating_add(u32::from(case.is_open()));
@@ -348,6 +349,7 @@ impl ConflictLog {
                 agents.insert(case.conflict.agent);
             }
         }
+
         let quarantined = u32::try_from(agents.len()).unwrap_or(u32::MAX);
         self.counts = ConflictCounts {
             open,
@@ -355,6 +357,7 @@ impl ConflictLog {
             quarantined,
             ..self.counts
         };
+
         if agents != self.quarantine.agents {
             self.quarantine = Quarantine {
                 since: position,

@@ -122,14 +122,13 @@ impl Conflict {
             }
             _ => return None,
         };
-        Some((
-            if holds {
-                ConflictDecision::Upheld
-            } else {
-                ConflictDecision::Dismissed
-            },
-            rule,
-        ))
+
+        let decision = if holds {
+            ConflictDecision::Upheld
+        } else {
+            ConflictDecision::Dismissed
+        };
+        Some((decision, rule))
     }
 
     /// Returns a sort key for severity. Of several conflicts, the most severe is reported to the

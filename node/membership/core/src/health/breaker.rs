@@ -133,6 +133,7 @@ impl Breaker {
         } else {
             None
         };
+
         let cause = match self
             .status
             .filter(|status| status.state() != BreakerState::Closed)
@@ -143,12 +144,14 @@ impl Breaker {
                 trips(&signals.failures)
             }
         };
+
         if let Some(cause) = cause {
             self.status = Some(BreakerStatus { cause, since: now });
             self.evaluated_at = now;
         }
     }
 
+    /// Returns the cause of the next transition of a breaker that is open or half-open, if any.
     fn retry(
         &mut self,
         now: TimeUs,
@@ -164,12 +167,15 @@ impl Breaker {
         {
             return Some(BreakerCause::Recovered);
         }
+
         let is_on_trial = status.state() == BreakerState::HalfOpen;
         let waited_us = now.since_us(self.evaluated_at);
         let probe_after_us = PROBE_BACKOFF.delay_us(self.failed_probes).cast_signed();
         if !is_on_trial && (waited_us < probe_after_us || !signals.answers) {
             return None;
         }
+
+        // While the breaker is open, the burst of failures that opened it does not count again.
         let further = signals
             .failures
             .iter()
@@ -179,6 +185,7 @@ impl Breaker {
             self.failed_probes = self.failed_probes.saturating_add(1);
             return is_on_trial.then_some(BreakerCause::TrialFailed);
         }
+
         if is_on_trial {
             (waited_us >= WINDOW_US).then_some(BreakerCause::TrialPassed)
         } else {

@@ -42,11 +42,14 @@ impl HealthBulletin {
     /// Summarises a hub's view. The public fields are left empty.
     pub fn of(view: &HealthView) -> Self {
         let mut breakers = Vec::from_iter(view.breakers.clone());
+
+        // Put the closed breakers last, so that the limit drops them first.
         breakers.sort_by_key(|(_, status)| status.state() == BreakerState::Closed);
         let slow = view
             .slow
             .iter()
             .flat_map(|(sector, agents)| agents.iter().map(|agent| (*sector, *agent)));
+
         Self {
             mode: view.mode,
             breakers: breakers.into_iter().take(SCOPES_MAX).collect(),
@@ -100,6 +103,7 @@ impl HealthBulletin {
     pub fn updated(&self, reports: &[&Self], quorum: usize) -> Self {
         let mode = vote(self, reports, quorum, |it| it.mode).mode;
         let all = || reports.iter().copied().chain([self]);
+
         let scopes: BTreeSet<Scope> = all().flat_map(|it| it.breakers.keys().copied()).collect();
         let breaker = |scope| {
             Some((
@@ -109,6 +113,7 @@ impl HealthBulletin {
                     .get(&scope)?,
             ))
         };
+
         let mut silent: BTreeSet<SectorId> =
             all().flat_map(|it| it.silent.iter().copied()).collect();
         silent.retain(|sector| {
@@ -116,6 +121,7 @@ impl HealthBulletin {
                 .silent
                 .contains(sector)
         });
+
         let details = all().find(|it| it.mode == mode).unwrap_or(self).clone();
         Self {
             mode,

@@ -52,15 +52,18 @@ impl ContextWatch {
         if poll.differing > poll.agreeing {
             return suspicions;
         }
-        let differs = |record: &&Record| {
-            record.context != expected && record.state != AgentState::Quarantined
-        };
-        for record in present(view, now).filter(differs) {
+
+        for record in present(view, now) {
+            if record.context == expected || record.state == AgentState::Quarantined {
+                continue;
+            }
+
             let since = before
                 .get(&(record.agent, expected))
                 .copied()
                 .unwrap_or(now);
             self.0.insert((record.agent, expected), since);
+
             // Measure the grace period up to the host's last heartbeat, not up to now. Otherwise a
             // host that crashed before the hash changed would be accused.
             let heard = view

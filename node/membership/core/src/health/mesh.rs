@@ -108,6 +108,7 @@ impl MeshMonitor {
             }
             self.awake_since = now;
         }
+
         let manual_overrides = orders.open(now);
         let has_second_operator = rules.has_second_operator;
         let mut view = HealthView {
@@ -115,6 +116,7 @@ impl MeshMonitor {
             has_second_operator,
             ..HealthView::default()
         };
+
         let silent_us = (summary_period_us(rules.census.sectors().len()) / 2)
             .saturating_mul(SILENT_AFTER_HALVES);
         let is_young = now.since_us(self.awake_since) < FORMING_US;
@@ -128,6 +130,7 @@ impl MeshMonitor {
             let announced = self.announced.get(&sector);
             let is_unannounced =
                 announced.is_some_and(|at| now.since_us(*at).min(age_us) > UNANNOUNCED_US);
+
             match &heard.health {
                 Some(health) => {
                     is_known &= !is_young || health.unseen.is_empty();
@@ -149,10 +152,13 @@ impl MeshMonitor {
                 ),
             }
         }
+
+        // Set no mode until the whole mesh is known. After that, always update it.
         let has_grown = self.growth.has_ended(now, view.active);
         if is_known && has_grown || self.mode.is_set() {
             view.mode = self.mode.poll(now, view.active, view.counted, is_young);
         }
+
         self.poll_breaker(now, &mut view, rules, orders);
         view
     }
@@ -164,25 +170,25 @@ impl MeshMonitor {
         rules: &HealthRules,
         orders: &BreakerOverrides,
     ) {
-        let opened = |sector: SectorId| {
+        let mut failures: Vec<TimeUs> = Vec::new();
+        for sector in rules.census.sectors() {
             let scope = Scope::Sector(sector);
-            let status = view
-                .breakers
-                .get(&scope)
-                .filter(|status| status.state() == BreakerState::Open)?;
+            let status = view.breakers.get(&scope);
+            let Some(status) = status.filter(|status| status.state() == BreakerState::Open) else {
+                continue;
+            };
+            let opening = self.openings.entry(sector).or_default();
+            opening.on_failure(now, status.since);
+
             // Ignore a sector with fewer than two hosts of non-zero weight, because its failure
             // says little about the mesh. Also ignore silent sectors, which affect the operating
             // mode instead.
             let counts = rules.census.hosts(sector).count() > 1 && !view.silent.contains(&sector);
-            let opening = self.openings.entry(sector).or_default();
-            opening.on_failure(now, status.since);
             if counts && !view.manual_overrides.contains_key(&scope) {
-                opening.began
-            } else {
-                None
+                failures.extend(opening.began);
             }
-        };
-        let failures: Vec<TimeUs> = rules.census.sectors().filter_map(opened).collect();
+        }
+
         let open = failures.len();
         let limit = rules.thresholds.open_sectors(rules.census.sectors().len());
         let reset = orders.closed_at(Scope::Global);
@@ -201,6 +207,7 @@ impl MeshMonitor {
                 (open > limit && is_spreading).then_some(BreakerCause::OpenSectors(open as u64))
             },
         );
+
         view.breakers.extend(
             self.breaker
                 .status(now)
@@ -226,11 +233,13 @@ fn add(
     if is_silent {
         view.silent.insert(sector);
     }
+
     // A manually isolated sector does not count towards the mode, unless all sectors are isolated.
     let is_out = |sector| view.manual_overrides.contains_key(&Scope::Sector(sector));
     if is_out(sector) && !census.sectors().all(is_out) {
         return;
     }
+
     for (host, agents) in census
         .hosts(sector)
         .filter(|(host, _)| !health.unseen.contains(host))

@@ -174,6 +174,7 @@ impl ModeSwitch {
             *self = Self::default();
             return None;
         }
+
         let plain = Mode::of(active, counted, 0);
         let Some(mode) = self.mode else {
             if plain == Mode::Full || !is_young {
@@ -181,6 +182,9 @@ impl ModeSwitch {
             }
             return self.mode;
         };
+
+        // The mode gets worse at the plain thresholds, but better only beyond the hysteresis. A
+        // change must then last for the dwell time.
         let called = mode
             .max(plain)
             .min(Mode::of(active, counted, HYSTERESIS_PERCENT));
@@ -190,6 +194,7 @@ impl ModeSwitch {
             _ if called != mode => Some((called, now)),
             _ => None,
         };
+
         if let Some((next, _)) = self
             .pending
             .take_if(|(_, since)| now.since_us(*since) >= DWELL_US)

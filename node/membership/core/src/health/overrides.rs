@@ -67,6 +67,7 @@ impl BreakerCommand {
         ) {
             return Err(BreakerCommandError::Scope(self.scope));
         }
+
         if !(1..=MAX_REASON_BYTES).contains(&self.reason.len())
             || self.reason.contains(char::is_control)
         {
@@ -104,6 +105,7 @@ impl BreakerOverrides {
         if is_replaced || now.since_ms(issued) >= MAX_OPEN_MS {
             return Ok(false);
         }
+
         if issued.since_ms(now) > COMMAND_VALID_MS {
             return Err(OperatorCommandError::OutsideValidityWindow { issued, now }.into());
         }
@@ -112,6 +114,7 @@ impl BreakerOverrides {
         if known.is_none() && self.0.len() >= MAX_OVERRIDES {
             return Err(BreakerCommandError::Full);
         }
+
         self.0.insert(signed.order.scope, signed);
         Ok(true)
     }

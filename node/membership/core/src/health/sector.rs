@@ -168,21 +168,25 @@ impl SectorMonitor {
                 .or_insert_with(|| HostMonitor::new(now, *heartbeat, false, false));
             host.observe(now, *heartbeat);
         }
+
         let heard = |host| {
             view.host(host)
                 .map(|heartbeat| heartbeat.last_heartbeat.wall)
         };
         self.hosts
             .retain(|host, _| heard(*host).is_some_and(|at| now.since_us(at) < SEEN_WITHIN_US));
+
         if now.since_us(self.sampled) >= HEARTBEAT_INTERVAL_US {
             self.sample_delays(now, view);
         }
+
         let counted: BTreeSet<NodeId> = rules
             .census
             .hosts(view.sector())
             .map(|(host, _)| host)
             .collect();
         self.poll_breakers(now, view, &counted, rules, orders);
+
         if view.version() != self.committed.0 {
             self.committed = (view.version(), now);
         }
@@ -191,6 +195,7 @@ impl SectorMonitor {
         let has_quorum = now.since_us(self.committed.1) < STALLED_AFTER_US;
         let is_there = |host: &HostMonitor| host.is_up(now) || has_quorum && host.answers();
         let slow = self.agents.iter().filter(|(_, agent)| agent.is_slow());
+
         SectorHealth {
             unseen: counted
                 .iter()
@@ -221,6 +226,7 @@ impl SectorMonitor {
     fn sample_delays(&mut self, now: TimeUs, view: &SectorView) {
         self.sampled = now;
         let mut before = std::mem::take(&mut self.agents);
+
         let mut slow: BTreeMap<ClusterId, Vec<NodeId>> = BTreeMap::new();
         for record in view.iter() {
             // The latency of people and attached programs depends on the request, so it has no
@@ -232,6 +238,7 @@ impl SectorMonitor {
                 .impedance
                 .one_way_p50_us
                 .saturating_add(record.impedance.processing_p50_us);
+
             if has_pace
                 && delay_us > 0
                 && self
@@ -247,6 +254,7 @@ impl SectorMonitor {
                 self.agents.insert(record.agent, agent);
             }
         }
+
         self.slow_hosts.retain(|_, damper| damper.is_unsteady(now));
         for (cluster, hosts) in slow
             .into_iter()
@@ -278,6 +286,7 @@ impl SectorMonitor {
                 .insert(record.host);
         }
         self.breakers.retain(|scope, _| scopes.contains_key(scope));
+
         for (scope, hosts) in scopes {
             let mut signals = HealthSignals {
                 reset: orders.closed_at(scope),
@@ -297,6 +306,7 @@ impl SectorMonitor {
                         || slow.last == Some(self.sampled);
                 }
             }
+
             let is_sector = matches!(scope, Scope::Sector(_));
             let limit = if is_sector {
                 thresholds.sector_failures

@@ -43,6 +43,8 @@ impl HostWeights {
         for host in hosts {
             let serves = !host.service.is_away() && (!is_public || host.service.is_proven());
             let agents = if serves { host.agents } else { 0 };
+
+            // An account's bond covers a number of agents, which its hosts share.
             let left = covered
                 .entry(host.account)
                 .or_insert(host.bond.0.checked_div(BOND_PER_AGENT.0).unwrap_or(0));
@@ -54,6 +56,7 @@ impl HostWeights {
                 .entry(host.sector)
                 .or_default()
                 .insert(host.node, own);
+
             // Agents are cheap to create, so without a bond a host's weight is capped.
             let unbonded = if is_public {
                 agents.min(unproven_agents_max)
@@ -66,6 +69,7 @@ impl HostWeights {
                 .or_default()
                 .insert(host.node, unbonded);
         }
+
         if bonded_agents >= BONDED_MIN {
             bonded
         } else {

@@ -109,11 +109,11 @@ impl HeartbeatAggregator {
                 self.pending.take(MAX_BATCH_BYTES),
             ));
         }
-        actions.extend(
-            std::mem::take(&mut self.cleared)
-                .into_iter()
-                .map(|host| AggregatorAction::Cleared { host }),
-        );
+
+        for host in std::mem::take(&mut self.cleared) {
+            actions.push(AggregatorAction::Cleared { host });
+        }
+
         for (host, heard) in &mut self.hosts {
             let silent_us = now.since_us(heard.last);
             if silent_us >= SUSPECT_AFTER_US && !heard.suspected && !heard.left {

@@ -197,12 +197,9 @@ impl AgentReport {
     ///
     /// # Errors
     /// Returns [`BatchError::OutOfRange`] for the first invalid value.
-    pub const fn check(&self) -> Result<(), BatchError> {
+    pub fn check(&self) -> Result<(), BatchError> {
         let i = &self.impedance;
-        let reliability_ppm = match self.reliability_ppm {
-            Some(ppm) => ppm as u64,
-            None => 0,
-        };
+        let reliability_ppm = u64::from(self.reliability_ppm.unwrap_or(0));
         let bounds = [
             ("one_way_p95_us", i.one_way_p95_us, MAX_DELAY_US),
             ("one_way_p50_us", i.one_way_p50_us, i.one_way_p95_us),
@@ -214,17 +211,16 @@ impl AgentReport {
             ),
             ("reliability_ppm", reliability_ppm, PPM as u64),
         ];
-        let mut rest = bounds.as_slice();
-        while let Some(((field, value, limit), others)) = rest.split_first() {
-            if *value > *limit {
+
+        for (field, value, limit) in bounds {
+            if value > limit {
                 return Err(BatchError::OutOfRange {
                     agent: self.agent,
                     field,
-                    value: *value,
-                    limit: *limit,
+                    value,
+                    limit,
                 });
             }
-            rest = others;
         }
         Ok(())
     }
@@ -260,23 +256,20 @@ impl HostBatch {
                 limit: MAX_REPORTS,
             });
         }
-        let base = if let BatchKind::Delta { base } = self.kind {
-            base
+
+        let (base, lacks_base) = if let BatchKind::Delta { base } = self.kind {
+            (base, base == 0)
         } else {
-            0
+            (0, false)
         };
-        let stands = if let BatchKind::Delta { base } = self.kind {
-            base > 0
-        } else {
-            true
-        };
-        if sequence == 0 || base >= sequence || !stands {
+        if sequence == 0 || base >= sequence || lacks_base {
             return Err(BatchError::Sequence {
                 host,
                 sequence,
                 base,
             });
         }
+
         let mut previous = None;
         for report in &self.reports {
             if previous >= Some(report.agent) {

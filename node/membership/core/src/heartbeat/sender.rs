@@ -152,18 +152,23 @@ impl HeartbeatSender {
             self.on_stale(sequence);
             return;
         };
+
         if batch.kind == BatchKind::Full {
             self.committed.clear();
             self.since_full = 0;
+
+            // Only a full batch removes agents, so send another if one has left since.
             let current: BTreeSet<AgentId> = self.current.keys().copied().collect();
             self.wants_full = !batch.agents().is_subset(&current);
         }
+
         self.committed.extend(
             batch
                 .reports
                 .into_iter()
                 .map(|report| (report.agent, report)),
         );
+
         self.base = sequence;
         self.in_flight.retain(|later, _| *later > sequence);
         self.unsettled.retain(|_, last| *last > sequence);
@@ -282,6 +287,7 @@ fn is_change(old: &AgentReport, new: &AgentReport) -> bool {
         (u64::from(a.prepare_p95_us), u64::from(b.prepare_p95_us)),
     ];
     let reliabilities = old.reliability_ppm.zip(new.reliability_ppm);
+
     has_new_facts(old, new)
         || a.load != b.load
         || old.work != new.work

@@ -202,6 +202,7 @@ impl BatchStore {
             position,
             signed: batch.into_signed(),
         });
+
         if self.hosts.len() >= MAX_HOSTS && !self.hosts.contains_key(&host) {
             // The store is not notified when a host leaves permanently, so evict the longest-silent
             // host.
@@ -215,8 +216,11 @@ impl BatchStore {
                 .iter()
                 .min_by_key(|(_, host)| heard(host))
                 .map(|(host, _)| *host);
-            oldest.map(|oldest| self.hosts.remove(&oldest));
+            if let Some(oldest) = oldest {
+                self.hosts.remove(&oldest);
+            }
         }
+
         self.hosts
             .entry(host)
             .or_default()

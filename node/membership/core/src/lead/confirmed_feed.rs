@@ -53,6 +53,7 @@ impl ConfirmedFeed {
             self.quarantine.clone_from(&polled.quarantine);
         }
         let mut is_confirmed = self.quarantine.agents == polled.quarantine.agents;
+
         // A lease that has ended has no holder, and a new voter may never have seen it.
         for lease in polled
             .leases
@@ -63,6 +64,7 @@ impl ConfirmedFeed {
             let witnessed = witness
                 .and_then(|witness| witness.leases.get(lease.cluster))
                 .copied();
+
             // A deputy takes over with the lease's token. Every node would accept a false, higher
             // one.
             let is_deputy = lease.deputy == Some(self.me);
@@ -70,6 +72,7 @@ impl ConfirmedFeed {
                 .into_iter()
                 .chain(witnessed)
                 .find(|base| !is_deputy && is_renewal(now, lease, base));
+
             if [known, witnessed].contains(&Some(*lease)) {
                 // A lease beyond the table's limit is ignored.
                 self.leases.insert(*lease).ok();

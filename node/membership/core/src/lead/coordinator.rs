@@ -16,7 +16,7 @@ use crate::registry::{Capabilities, FEW_SECTORS, NameFilter, SectorSummary, Sect
 /// Lower bound on the regular interval between a coordinator's sector summaries (10 s).
 pub const SUMMARY_EVERY_US: i64 = 10_000_000;
 /// The summary interval is this value times the number of sectors. Every hub receives every
-/// summary, so this limits the mesh-wide rate to one summary per second (ADR 0012).
+/// summary, so this limits the mesh-wide rate to one summary per second.
 const SUMMARY_PER_SECTOR_US: i64 = 1_000_000;
 /// Minimum interval between scans of the sector for new names and capabilities (1 s).
 const SCAN_EVERY_US: i64 = 1_000_000;
@@ -236,20 +236,24 @@ impl SectorCoordinator {
         if self.term.is_none() {
             return Vec::new();
         }
+
         let mut actions = Vec::new();
         actions.extend(self.next_entry(state, now).map(CoordinatorAction::Propose));
+
         if state.applied() > self.published && self.next_update <= now {
             let news = SectorDelta::of(state, self.published);
             self.published = news.to;
             self.next_update = now.plus_us(DELTA_EVERY_US);
             actions.push(CoordinatorAction::GossipDelta(news));
         }
+
         let conflicts = state.conflicts().counts();
         if conflicts != self.published_conflicts {
             // Publish changed conflict counts early, because an operator may need to act on them.
             self.expedite_summary();
         }
         self.advertise_additions(view, now);
+
         if self.next_summary <= now {
             self.advertised = view.advertised(now);
             self.last_summary = now;
@@ -264,6 +268,7 @@ impl SectorCoordinator {
                 names: self.advertised.0.clone(),
             }));
         }
+
         actions.extend(self.requests(now));
         actions
     }
@@ -328,6 +333,7 @@ impl SectorCoordinator {
         if !self.is_advertising || !has_token || now < earliest || self.next_summary <= now {
             return;
         }
+
         self.next_scan = now.plus_us(SCAN_EVERY_US);
         let (names, capabilities) = view.advertised(now);
         if !self.advertised.0.covers(&names) || !self.advertised.1.contains(capabilities) {

@@ -177,6 +177,7 @@ impl SectorFeed {
         self.generation = news.generation.min(generation);
         self.committed = news.committed;
         self.heard = now;
+
         for lease in news.leases {
             self.received = self.received.max(lease.fencing);
             // If the local ledger is only behind, the lease arrives again with its next renewal.
@@ -188,9 +189,11 @@ impl SectorFeed {
                 self.leases.follow(lease).ok();
             }
         }
+
         if let Some(quarantine) = news.quarantine {
             self.quarantine = quarantine;
         }
+
         self.gone_version = news.offline.version;
         for host in &news.offline.returned {
             self.gone.remove(host);

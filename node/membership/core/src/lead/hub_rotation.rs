@@ -108,9 +108,12 @@ impl HubRotation {
         {
             turn.committed_at = now;
         }
+
         let is_lease_overdue = now.since_ms(turn.leased_at) >= LEASE_OVERDUE_MS;
         let is_commit_overdue = now.since_ms(turn.committed_at) >= COMMIT_OVERDUE_MS;
         let is_over = now.since_ms(turn.since) >= turn.length_ms;
+
+        // The previous hub was behind if this one already has what was overdue there.
         let is_behind = |(_, then): &(NodeId, FeedProgress)| {
             progress.lease > then.lease
                 || then.committed.is_some() && progress.committed > then.committed
@@ -123,6 +126,7 @@ impl HubRotation {
             .filter(|last| *last != hub);
         self.left
             .extend(behind.map(|last| (last, now.plus_ms(PENALTY_MS))));
+
         if is_lease_overdue || is_commit_overdue {
             // Compare only what was overdue. The other value advances between any two polls.
             let lease = if is_lease_overdue {
@@ -137,6 +141,7 @@ impl HubRotation {
             };
             self.suspect = Some((hub, FeedProgress { lease, committed }));
         }
+
         if is_lease_overdue || is_commit_overdue || is_over {
             self.end_turn(now);
         }

@@ -84,6 +84,7 @@ impl LeaseManager {
             .copied()
             .collect();
         self.seen.retain(|node, _| known.contains(node));
+
         // Assume that new nodes are alive. Existing nodes keep their last-seen time.
         let newcomers = known
             .iter()
@@ -92,6 +93,7 @@ impl LeaseManager {
             .filter(|node| !self.others.contains(node))
             .copied()
             .collect();
+
         self.proposed
             .retain(|cluster, _| clusters.contains_key(cluster));
         self.clusters = clusters;
@@ -142,15 +144,19 @@ impl LeaseManager {
         let mut loads = LeadCounts::of(leases, now);
         let renew_us = self.renew_us(leases, now);
         let mut grants = Vec::new();
+
         for cluster in self.clusters.keys() {
             let old = leases.get(*cluster);
             let after = leases.fencing(*cluster);
+
+            // Do not propose again while the last proposal may still commit.
             let waits = self.proposed.get(cluster);
             if waits.is_some_and(|(at, when)| {
                 *at == after && now.since_us(*when).saturating_abs() < REPROPOSE_AFTER_US
             }) {
                 continue;
             }
+
             let Some((lead, from)) = self.next_lead(*cluster, old, &loads, (now, renew_us)) else {
                 continue;
             };
@@ -159,6 +165,7 @@ impl LeaseManager {
             if let Some(deputy) = deputy {
                 bump(&mut loads.deputies, deputy);
             }
+
             grants.push(LeaseGrant {
                 cluster: *cluster,
                 lead,
@@ -168,6 +175,7 @@ impl LeaseManager {
                 after,
             });
         }
+
         self.proposed.extend(
             grants
                 .iter()
@@ -194,6 +202,7 @@ impl LeaseManager {
             });
             retry.max(wanted).unwrap_or(now)
         });
+
         // The times of a postdated lease are no guide.
         let due = due.map(|due| due.min(now.plus_us(LEASE_US)));
         // Retry periodically for a cluster that has no live candidate.
@@ -236,6 +245,8 @@ impl LeaseManager {
                 .pick(cluster, loads, now, |_| true)
                 .map(|lead| (lead, now));
         };
+
+        // Renew the lease of a lead that is alive.
         let belongs = self.may_lead(cluster, old.lead);
         if belongs && self.is_live(old.lead, now, LEAD_SILENT_AFTER_US) {
             // A negative age shows that mesh time has gone back.
@@ -247,9 +258,12 @@ impl LeaseManager {
             // the leases.
             return Some((old.lead, old.from.max(now.plus_us(-LEASE_US)).min(now)));
         }
+
+        // Replace a lead only after its lease has ended, so that the cluster never has two.
         if old.excludes_others(now) {
             return None;
         }
+
         let deputy = old.deputy.filter(|deputy| {
             self.may_lead(cluster, *deputy) && self.is_live(*deputy, now, CANDIDATE_SILENT_AFTER_US)
         });
@@ -300,6 +314,7 @@ impl LeaseManager {
             let leads = loads.leads.get(node).copied().unwrap_or(0);
             (leads, loads.deputies.get(node).copied().unwrap_or(0))
         };
+
         let hosts = self.clusters.get(&cluster).into_iter().flatten();
         let own = hosts
             .filter(|(node, _)| live(node))

@@ -44,9 +44,11 @@ impl OfflineLog {
         {
             return;
         }
+
         let version = self.version.saturating_add(1);
         self.version = version;
         self.updated = Some(now);
+
         let mut gone: BTreeMap<NodeId, GoneHost> = gone()
             .into_iter()
             .take(GONE_MAX)

@@ -81,6 +81,7 @@ impl PeriodDigests {
             return;
         };
         let before = self.running.replace(period);
+
         // The very first grant creates no digest, because no earlier period is known. Clock skew
         // between coordinators can move the current period backwards and forwards, but existing
         // digests never change.

@@ -87,6 +87,7 @@ impl SectorState {
             return Vec::new();
         }
         self.applied = position;
+
         match SectorEntry::decode(entry) {
             Ok(SectorEntry::HostBatches(batches)) => self.apply_batches(position, batches),
             Ok(SectorEntry::Leases(grants)) => self.apply_grants(position, grants),
@@ -150,6 +151,7 @@ impl SectorState {
     fn apply_batch(&mut self, position: FencingToken, signed: SignedHostBatch) -> SectorEffect {
         let host = signed.batch.host;
         let sequence = signed.batch.sequence;
+
         // The proposer and the readers verify the signature. It cannot be verified here, because
         // the keys are on the ledger and voters may be at different ledger heights.
         let Ok(batch) = VerifiedBatch::trusted(signed) else {
@@ -161,6 +163,7 @@ impl SectorState {
                 newest,
             };
         };
+
         match self.batches.put(position, batch) {
             Ok(committed) => SectorEffect::Batch(committed),
             Err(error) => SectorEffect::refused_batch(
@@ -231,6 +234,7 @@ impl SectorState {
         }
         snapshot.seals.check()?;
         verify_chain(snapshot.conflicts.chain(0))?;
+
         let mut state = Self {
             applied: snapshot.applied,
             seals: snapshot.seals,

@@ -35,6 +35,8 @@ impl LeaseTable {
         grant: LeaseGrant,
     ) -> Result<Lease, LeaseError> {
         grant.check()?;
+
+        // A grant is a compare-and-swap on the cluster's newest fencing token.
         let cluster = grant.cluster;
         let old = self.leases.get(&cluster);
         let newest = old.map_or(FencingToken::NONE, |lease| lease.fencing);
@@ -45,6 +47,7 @@ impl LeaseTable {
                 newest,
             });
         }
+
         if let Some(old) =
             old.filter(|old| old.lead != grant.lead && old.excludes_others(grant.from))
         {
@@ -55,6 +58,7 @@ impl LeaseTable {
                 left_us,
             });
         }
+
         let lease = grant.at(position);
         self.insert(lease)?;
         Ok(lease)
@@ -105,6 +109,7 @@ impl LeaseTable {
         };
         let lease = self.leases.get(&cluster).ok_or(not_holder)?;
         let holder = lease.holder(now);
+
         if tenure.fencing < lease.fencing {
             // Other nodes may see a renewal before the holder does, so the holder's messages can
             // still carry the previous token. Accept them from the current lead, but never from a
@@ -118,6 +123,7 @@ impl LeaseTable {
             };
             return if renewed { Ok(()) } else { Err(stale) };
         }
+
         let is_excluded =
             holder.is_some_and(|(lead, held)| lead != node && held.rank == Rank::Lead);
         let is_named = lease.lead == node || lease.deputy == Some(node);

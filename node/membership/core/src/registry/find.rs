@@ -149,10 +149,12 @@ fn merge_sorted<'a>(
             record,
         })
     };
+
     let mut heads = BinaryHeap::with_capacity(rest.len());
     for (at, sequence) in rest.iter_mut().enumerate() {
         heads.extend(sequence.next().map(|next| head(at, next)));
     }
+
     let mut found = Vec::with_capacity(n.min(64));
     while found.len() < n
         && let Some(mut best) = heads.peek_mut()

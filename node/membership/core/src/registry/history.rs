@@ -225,11 +225,13 @@ impl<const N: usize> Ring<N> {
             .saturating_add(1)
             .saturating_sub(count)
             .max(last.saturating_add(1).saturating_sub(count));
+
         let closed = (first..last).map(|index| {
             let place = (index as usize).checked_rem(N).unwrap_or(0);
             (index, self.samples.get(place).copied().unwrap_or(NOTHING))
         });
         let open = (last >= first).then_some((last, self.open.sample()));
+
         let present = closed.chain(open).filter(|(_, sample)| *sample != NOTHING);
         present
             .map(|(index, sample)| Period {

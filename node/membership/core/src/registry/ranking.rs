@@ -29,13 +29,11 @@ impl Ranking {
         changed.sort_unstable();
         let mut changed = changed.into_iter().peekable();
         let mut merged = Vec::with_capacity(self.0.len());
-        let stays = |ranked: &&Ranked| {
-            !is_changed
-                .get(ranked.slot as usize)
-                .copied()
-                .unwrap_or(false)
-        };
-        for ranked in self.0.iter().filter(stays) {
+
+        for ranked in &self.0 {
+            if is_changed.get(ranked.slot as usize) == Some(&true) {
+                continue;
+            }
             while let Some(before) = changed.next_if(|new| new < ranked) {
                 merged.push(before);
             }

@@ -29,6 +29,7 @@ impl Rankings {
                 slot,
             })
         };
+
         let union = records.iter().fold(Capabilities(0), |union, record| {
             union.union(record.capabilities)
         });
@@ -40,6 +41,7 @@ impl Rankings {
         let bits = u64::BITS.saturating_sub(union.0.leading_zeros());
         let holders = (0..bits)
             .map(|bit| Ranking::of(ranked(SortKey::Score).filter(|r| is_holder(bit, r.slot))));
+
         Self {
             all_agents: SortKey::ALL.map(|order| Ranking::of(ranked(order))),
             holders: holders.collect(),
@@ -51,6 +53,7 @@ impl Rankings {
         if changed.is_empty() {
             return;
         }
+
         let mut is_changed = vec![false; records.len()];
         for slot in changed {
             if let Some(flag) = is_changed.get_mut(*slot) {
@@ -66,6 +69,7 @@ impl Rankings {
             agent: record.agent,
             slot,
         };
+
         for (order, ranking) in SortKey::ALL.into_iter().zip(&mut self.all_agents) {
             *ranking = ranking.with(
                 &is_changed,
@@ -74,6 +78,7 @@ impl Rankings {
                     .collect(),
             );
         }
+
         for (bit, ranking) in (0..).zip(&mut self.holders) {
             let own = news
                 .iter()
@@ -95,6 +100,7 @@ impl Rankings {
         let fewest = wanted
             .map(|(_, holders)| holders)
             .min_by_key(|holders| holders.len());
+
         if query.order == SortKey::Score {
             let limit = query.max_score.map_or(u64::MAX, u64::from);
             let ranking = fewest.or_else(|| self.all_agents.get(SortKey::Score.index()));
@@ -105,6 +111,9 @@ impl Rankings {
                     .iter(),
             );
         }
+
+        // Another order has no index per capability. Sort the holders of a rare capability, or else
+        // return all agents.
         match fewest.filter(|fewest| fewest.len() < records.len() / RARE_ONE_IN) {
             Some(few) => {
                 let key = |r: &Ranked| {

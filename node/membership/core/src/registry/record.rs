@@ -85,6 +85,7 @@ impl Record {
         version: u64,
     ) -> Self {
         let z_us = report.impedance.z_us();
+
         // People and attached agents are expected to be slow, so they are never marked as degraded.
         let may_be_slow = registration.class == AgentClass::F
             || registration.capabilities.contains(Capabilities::ATTACHED);
@@ -96,6 +97,7 @@ impl Record {
         } else {
             report.state
         };
+
         Self {
             agent: registration.agent,
             class: registration.class,

@@ -78,6 +78,7 @@ impl Search {
             if summary.is_some_and(|summary| !self.may_match(summary)) {
                 return None;
             }
+
             let clusters = summary
                 .into_iter()
                 .flat_map(|summary| summary.clusters.values());
@@ -92,6 +93,7 @@ impl Search {
                 sector,
             ))
         };
+
         let mut ranked: Vec<_> = sectors.into_iter().filter_map(rank).collect();
         ranked.sort_unstable();
         ranked
@@ -123,6 +125,7 @@ impl Search {
                 (rank, record.host)
             })
             .collect();
+
         hosts.sort_by_key(|(rank, host)| (*rank, draw(requester, host.0)));
         let mut seen = BTreeSet::new();
         hosts.retain(|(_, host)| seen.insert(*host));

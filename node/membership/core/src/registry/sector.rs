@@ -160,6 +160,7 @@ impl Registry {
         if from > have {
             return Err(RegistryError::Gap { from, have });
         }
+
         let mut touched = Touched::new();
         let mut result = Ok(());
         for (position, batch) in told {
@@ -198,6 +199,7 @@ impl Registry {
             version,
             ..SectorView::clone(&self.view)
         };
+
         let mut changed: Vec<usize> = Vec::new();
         for (host, touch) in touched {
             let Some(registrations) = self.registrations_of.get(host) else {
@@ -209,6 +211,7 @@ impl Registry {
             {
                 *known = heartbeat;
             }
+
             let agents: Box<dyn Iterator<Item = &AgentId>> = match touch {
                 Touch::All => Box::new(registrations.iter()),
                 Touch::Agents(agents) => {
@@ -232,6 +235,7 @@ impl Registry {
                 }
             }
         }
+
         view.rankings.update(&view.records, &changed);
         Some(view)
     }
@@ -246,6 +250,7 @@ impl Registry {
             .keys()
             .filter_map(|host| Some((*host, self.heartbeat_of(*host)?)));
         view.hosts = heard.collect();
+
         let mut unreported: BTreeMap<u32, u32> = BTreeMap::new();
         for registration in self.registrations.values() {
             if let Some(record) = self.record_of(registration.agent) {
@@ -263,6 +268,7 @@ impl Registry {
                 *count = count.saturating_add(1);
             }
         }
+
         view.unreported = Arc::new(unreported);
         view.rebuild_indexes();
         view

@@ -96,6 +96,7 @@ impl Summary {
         if state == AgentState::Offline && record.is_vacant() {
             return;
         }
+
         self.agents = self.agents.saturating_add(1);
         let count = match state {
             AgentState::Active => &mut self.active,
@@ -108,14 +109,17 @@ impl Summary {
         if state == AgentState::Offline {
             return;
         }
+
         self.capabilities = self.capabilities.union(record.capabilities);
         if record.class == AgentClass::F {
             self.humans = self.humans.saturating_add(1);
             return;
         }
+
         self.machines = self.machines.saturating_add(1);
         self.score_sum = self.score_sum.saturating_add(u64::from(record.score));
         self.z_us.add(record.z_us);
+
         let speed = Some(Extreme {
             value: u64::from(record.score),
             agent: record.agent,
@@ -144,6 +148,7 @@ impl Summary {
         ] {
             *mine = mine.saturating_add(theirs);
         }
+
         self.score_sum = self.score_sum.saturating_add(other.score_sum);
         self.z_us.merge(&other.z_us);
         self.fastest = lower(self.fastest, other.fastest);

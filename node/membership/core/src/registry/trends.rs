@@ -49,11 +49,13 @@ impl Trends {
     pub fn record(&mut self, now: MeshTimeUs, view: &SectorView) {
         let minute = minute_of(now);
         let kept = self.sectors.entry(view.sector()).or_default();
+
         let before = kept.agents.len();
         kept.agents.retain(|agent, _| view.get(*agent).is_some());
         self.agents = self
             .agents
             .saturating_sub(before.saturating_sub(kept.agents.len()));
+
         for record in view
             .iter()
             .filter(|record| view.state(record, now) != AgentState::Offline)
@@ -69,6 +71,7 @@ impl Trends {
                 .or_default()
                 .record(minute, record.z_us, record.z_us);
         }
+
         let summary = view.summary(now);
         if let (Some(p50_us), Some(p95_us)) = (summary.z_p50_us(), summary.z_p95_us()) {
             kept.whole.record(minute, p50_us, p95_us);

@@ -199,9 +199,11 @@ impl SectorView {
         let mut records: Vec<_> = self.records.iter().chain(&other.records).cloned().collect();
         records.sort_by_key(|record| (record.agent, Reverse(record.version)));
         records.dedup_by_key(|record| record.agent);
+
         let mut hosts: Vec<_> = self.hosts.iter().chain(&other.hosts).copied().collect();
         hosts.sort_by_key(|(host, heartbeat)| (*host, Reverse(heartbeat.sequence)));
         hosts.dedup_by_key(|(host, _)| *host);
+
         let mut view = Self {
             records,
             hosts,

@@ -64,6 +64,7 @@ impl SeatPlanner {
         if now.since_ms(std::mem::replace(&mut self.observed_at, now)) > ASLEEP_MS {
             self.members.clear();
         }
+
         let since = |member: &Candidate| match self.members.get(&member.node) {
             Some((before, since)) if before.is_online == member.is_online => *since,
             _ => now,
@@ -77,6 +78,7 @@ impl SeatPlanner {
     /// Returns the new validators in ascending order, or `None` if the set should stay. All of them
     /// are online.
     pub fn plan(&self, now: TimeMs) -> Option<Vec<NodeId>> {
+        // Rank the members that can have a seat. With fewer than three, only an operator can.
         let mut eligible: Vec<_> = self
             .members
             .values()
@@ -100,6 +102,8 @@ impl SeatPlanner {
             )
         });
         let best = eligible.first()?;
+
+        // Keep the current set unless something is wrong with it.
         let is_short = self.lost_validator(now, REPLACE_AFTER_MS)
             || self.validators().count() < PRIVATE_VALIDATORS;
         let current: BTreeSet<NodeId> = self.validators().map(|(it, _)| it.node).collect();
@@ -109,6 +113,7 @@ impl SeatPlanner {
             || (has_three && is_short)
             || (must_shrink && self.is_dependable(now, best))
             || self.has_better_spare(now);
+
         let seats = if has_three { PRIVATE_VALIDATORS } else { 1 };
         let chosen: BTreeSet<NodeId> = eligible.iter().take(seats).map(|(it, _)| it.node).collect();
         if !must_change || chosen == current {
@@ -172,12 +177,14 @@ impl SeatPlanner {
 pub fn must_stay(members: &[Candidate], non_voting: &BTreeSet<NodeId>) -> Vec<NodeId> {
     let online = || members.iter().filter(|member| member.is_online);
     let seats = members.iter().filter(|member| member.is_validator).count();
+
     let votes = |member: &Candidate| member.is_validator && !non_voting.contains(&member.node);
     let voting = online().filter(|member| votes(member)).count();
     let has_majority = voting.saturating_mul(2) > seats;
     let has_spare_vote = voting.saturating_sub(1).saturating_mul(2) > seats;
     let has_one_relay =
         online().filter(|member| member.is_reachable).count() == 1 && online().count() > 2;
+
     let is_seat_needed = |it: &Candidate| {
         if has_majority {
             votes(it) && !has_spare_vote

@@ -73,6 +73,7 @@ impl Counts {
         self.availability.merge(other.availability);
         self.jobs.merge(other.jobs);
         self.model_calls.merge(other.model_calls);
+
         for (own, theirs) in [
             (&mut self.cascade_ms, &other.cascade_ms),
             (&mut self.host_recovery_ms, &other.host_recovery_ms),

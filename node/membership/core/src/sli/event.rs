@@ -60,6 +60,7 @@ impl DispatchedEvent {
         // Only an event that selects programs names its orchestrator. They may all be in other
         // sectors.
         let waits_for_agents = event.minimum > 0 || event.orchestrator.is_some();
+
         let dispatched = Self {
             id: event.id,
             sent_at,
@@ -101,6 +102,7 @@ impl DispatchedEvent {
         let decision = decide(&states, &QuorumRates::default(), 0).ok()?;
         let has_quorum = matches!(decision, QuorumDecision::Proceed { .. });
         let emulated = self.emulated.min(enrolled);
+
         let mut counts = Counts {
             quorum: Share::new(has_quorum, 1_u64),
             arrival: Share::new(tally.estimated, enrolled),
@@ -112,6 +114,7 @@ impl DispatchedEvent {
             ),
             ..Counts::default()
         };
+
         // The time that programs get to prepare is not the mesh's latency.
         if self.is_prompt_cascade && emulated == enrolled {
             // If all agents refuse, the summary comes at once. That must not count as a fast
@@ -125,6 +128,7 @@ impl DispatchedEvent {
                 .cascade_ms
                 .add(millis(ended_at.since_us(self.sent_at)));
         }
+
         let errors = tally.errors.clone();
         let around_target = LastEvent {
             id: self.id,

@@ -98,6 +98,8 @@ impl SliExcerpt {
         {
             self.periods.entry(*start).or_default().merge(counts);
         }
+
+        // Sectors that saw the same event add up. Otherwise the newer event wins.
         match (
             &mut self.last_event,
             other.last_event.filter(|event| event.target <= now),
@@ -186,6 +188,7 @@ impl SliHistory {
             );
             from = until;
         }
+
         let mut counts = Counts::default();
         counts
             .sector_recovery_ms
@@ -210,6 +213,7 @@ impl SliHistory {
                 };
             }
         };
+
         let periods: BTreeMap<_, _> = by
             .starts(now)
             .filter_map(|start| Some((start, kept.get(&start)?.clone())))
@@ -218,6 +222,7 @@ impl SliHistory {
         for counts in periods.values() {
             total.merge(counts);
         }
+
         match window {
             Window::Total | Window::Canary(_) => SliExcerpt {
                 total,

@@ -80,6 +80,7 @@ impl Sli {
                 .checked_div(whole.into())?;
             Some((u64::try_from(ppm).ok()?, whole))
         };
+
         match self {
             Self::Quorum => share(counts.quorum),
             Self::Arrival => share(counts.arrival),

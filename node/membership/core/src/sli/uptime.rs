@@ -52,6 +52,7 @@ impl AvailabilitySample {
                 );
             }
         }
+
         let hosts = view
             .hosts()
             .filter(|(host, _)| !may_be_absent(*host))
@@ -94,11 +95,13 @@ impl UptimeMeter {
             availability,
             ..Counts::default()
         };
+
         for (host, since) in &self.gone_since {
             if census.hosts.get(host).is_some_and(Option::is_none) {
                 counts.host_recovery_ms.add(millis(now.since_us(*since)));
             }
         }
+
         self.counted_until = now;
         self.gone_since = census
             .hosts

@@ -110,6 +110,7 @@ fn compare(metric: Metric, baseline: &[Day], recent: &[Day]) -> Option<Regressio
     if baseline.len() < MIN_BASELINE_DAYS {
         return None;
     }
+
     let before = lower_median(baseline, |day| day.badness)?;
     let after = lower_median(recent, |day| day.badness)?;
     if !recent
@@ -118,6 +119,7 @@ fn compare(metric: Metric, baseline: &[Day], recent: &[Day]) -> Option<Regressio
     {
         return None;
     }
+
     let z_score = z_score(
         &winsorised(baseline, before.badness)?,
         after,
@@ -158,20 +160,22 @@ fn z_score(baseline: &[f64], recent: Day, recent_days: f64) -> f64 {
         .sum();
     let rho =
         (products / squares.max(f64::MIN_POSITIVE)).clamp(AUTOCORRELATION.0, AUTOCORRELATION.1);
-    // The variance of the mean of n days of an AR(1) process, relative to that of one day.
-    let of_mean = |n: f64| {
-        ((1.0 + rho) / (1.0 - rho) - 2.0 * rho * (1.0 - rho.powf(n)) / (n * (1.0 - rho).powi(2)))
-            / n
-    };
-    let variance = squares / days / (1.0 - of_mean(days));
-    let error = (variance * (of_mean(days) + of_mean(recent_days))
+
+    let variance = squares / days / (1.0 - variance_of_mean(rho, days));
+    let error = (variance * (variance_of_mean(rho, days) + variance_of_mean(rho, recent_days))
         + recent.sampling_variance / recent_days)
         .sqrt();
     let t = ((recent.badness - mean) / error).max(0.0);
     let freedom = (days - 1.0) * (1.0 - rho * rho) / (1.0 + rho * rho);
+
     // Converts Student's t to a normal deviate (Wallace 1959, "Bounds on normal approximations to
     // Student's and the chi-square distributions").
     (8.0 * freedom + 1.0) / (8.0 * freedom + 3.0) * (freedom * (t * t / freedom).ln_1p()).sqrt()
+}
+
+/// Returns the variance of the mean of `n` days of an AR(1) process, relative to that of one day.
+fn variance_of_mean(rho: f64, n: f64) -> f64 {
+    ((1.0 + rho) / (1.0 - rho) - 2.0 * rho * (1.0 - rho.powf(n)) / (n * (1.0 - rho).powi(2))) / n
 }
 
 fn winsorised(days: &[Day], median: f64) -> Option<Vec<f64>> {

@@ -46,6 +46,7 @@ impl DailyCounts {
             .into_iter()
             .find_map(|metric| self.regression(metric, now))?;
         let change = remedy(regression.metric, parameters)?;
+
         // Only the measured sectors are known to have the problem. Another sector might meet the
         // bound without help.
         let count = CANARY_SECTORS.min(mesh_sectors.saturating_sub(1));
@@ -64,6 +65,7 @@ impl DailyCounts {
                 duration_ms: PERIOD_MS,
             })
         };
+
         Some(Suggestion {
             regression,
             change,
@@ -80,6 +82,7 @@ fn remedy(metric: Metric, parameters: &Parameters) -> Option<ParameterChange> {
         parameter: Parameter::HoldMarginMs,
         value,
     };
+
     match metric {
         Metric::ArrivalRate | Metric::QuorumRate => {
             let raised_ms = margin_ms

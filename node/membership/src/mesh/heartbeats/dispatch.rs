@@ -6,6 +6,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use mesh30k_ledger::types::{ClusterId, NodeId, SectorId};
 use mesh30k_membership_core::heartbeat::{SignedHostBatch, VerifiedBatch, is_plausible_forward};
+use mesh30k_membership_core::lead::Tenure;
 use mesh30k_p2p::{Inbound, Inbox, PeerId, Permit, Reply, peer_span};
 use mesh30k_runtime::access::{self, Rule};
 use mesh30k_runtime::clock::{debounced_ahead_us, wall_us};
@@ -110,6 +111,8 @@ impl Dispatcher {
         if opened.as_ref().is_err_and(is_garbage) {
             inbound.blame();
         }
+
+        // A message that cannot be opened also counts against a quota.
         let rule = match &opened {
             Ok(message) => rule_of(message),
             Err(_) => &access::CONTROL_STALE,
@@ -125,6 +128,7 @@ impl Dispatcher {
                 return;
             }
         };
+
         match (opened, reply) {
             (Ok(ControlMessage::Notice(notice)), None) => {
                 let _span = peer_span(&peer).entered();
@@ -163,6 +167,8 @@ impl Dispatcher {
         let sectors = self.sectors.clone();
         let asker = self.post.roster().load().node_of(peer);
         let is_ordinary = self.post.is_ordinary();
+
+        // Cheap requests are answered here. The others must not hold up the dispatcher.
         let answer = match question {
             ControlMessage::Notice(_) => return pending.0.refuse("a notice has no answer"),
             ControlMessage::GetMeshClock
@@ -255,6 +261,7 @@ impl Dispatcher {
                 });
             }
         };
+
         self.post.reply(pending.0, answer);
     }
 
@@ -317,43 +324,7 @@ impl Dispatcher {
                 cluster,
                 tenure,
                 batches,
-            } => {
-                let Some(voter_state) = self.sectors.voter_groups().state(cluster.sector) else {
-                    return;
-                };
-                if !is_plausible_forward(&batches) {
-                    tracing::debug!(%cluster, batches = batches.len(), "dropped forwarded heartbeats: too large");
-                    self.post.metrics().count_drops("control-oversized", 1);
-                    return;
-                }
-                let now = self.post.now();
-                let holds = self
-                    .sectors
-                    .leases()
-                    .check_tenure(cluster, from, tenure, now);
-                let verified: Vec<VerifiedBatch> = batches
-                    .into_iter()
-                    .filter_map(|batch| self.verified(batch))
-                    .collect();
-                {
-                    let coordinator = &mut voter_state.lock().coordinator;
-                    match holds {
-                        Ok(()) => coordinator.on_forward(from, verified, now),
-                        // Accept the batches anyway: they are signed by their hosts, so the
-                        // forwarder does not matter.
-                        Err(error) => {
-                            tracing::debug!(
-                                %error,
-                                "heartbeat batches forwarded by a node that is not the cluster lead"
-                            );
-                            for batch in verified {
-                                coordinator.on_batch(batch, now);
-                            }
-                        }
-                    }
-                }
-                voter_state.wake();
-            }
+            } => self.on_forward(from, cluster, tenure, batches),
             ControlNotice::Suspect { cluster, host } => {
                 self.on_suspicion(from, cluster, host, false)
             }
@@ -382,6 +353,50 @@ impl Dispatcher {
         }
     }
 
+    /// Passes the heartbeat batches that a cluster lead has forwarded to the sector's coordinator.
+    fn on_forward(
+        &self,
+        from: NodeId,
+        cluster: ClusterId,
+        tenure: Tenure,
+        batches: Vec<SignedHostBatch>,
+    ) {
+        let Some(voter_state) = self.sectors.voter_groups().state(cluster.sector) else {
+            return;
+        };
+        if !is_plausible_forward(&batches) {
+            tracing::debug!(%cluster, batches = batches.len(), "dropped forwarded heartbeats: too large");
+            self.post.metrics().count_drops("control-oversized", 1);
+            return;
+        }
+
+        let now = self.post.now();
+        let holds = self
+            .sectors
+            .leases()
+            .check_tenure(cluster, from, tenure, now);
+        let verified: Vec<VerifiedBatch> = batches
+            .into_iter()
+            .filter_map(|batch| self.verified(batch))
+            .collect();
+
+        {
+            let coordinator = &mut voter_state.lock().coordinator;
+            match holds {
+                Ok(()) => coordinator.on_forward(from, verified, now),
+                // Accept the batches anyway: they are signed by their hosts, so the forwarder does
+                // not matter.
+                Err(error) => {
+                    tracing::debug!(%error, "heartbeat batches forwarded by a node that is not the cluster lead");
+                    for batch in verified {
+                        coordinator.on_batch(batch, now);
+                    }
+                }
+            }
+        }
+        voter_state.wake();
+    }
+
     /// Routes a heartbeat batch.
     ///
     /// If this node is the host's cluster lead, the batch goes to the local relay. If this node is
@@ -393,6 +408,7 @@ impl Dispatcher {
         let Some(batch) = self.verified(signed) else {
             return;
         };
+
         let home = assigned_cluster(&self.post.roster().load(), host, sector);
         let batch = match home {
             Some(home) if !self.sectors.is_retired() => {
@@ -403,6 +419,7 @@ impl Dispatcher {
             }
             _ => batch,
         };
+
         if let Some(voter_state) = self.sectors.voter_groups().state(sector)
             && self.sectors.voter_groups().coordinated().contains(&sector)
         {
@@ -410,6 +427,7 @@ impl Dispatcher {
             voter_state.wake();
             return;
         }
+
         // Forward only batches received directly from the host, to prevent loops.
         let coordinator = self
             .sectors
@@ -441,6 +459,7 @@ impl Dispatcher {
             tracing::debug!(%from, %cluster, "ignored suspicion: the sender does not lead the cluster");
             return;
         }
+
         let Some(voter_state) = self.sectors.voter_groups().state(cluster.sector) else {
             return;
         };
@@ -462,6 +481,7 @@ impl Dispatcher {
             tracing::debug!(%host, "dropped heartbeat batch: the host is not in the local ledger");
             return None;
         };
+
         if !signed
             .batch
             .has_plausible_size(self.post.roster().load().hosted_by(host).count())
@@ -470,6 +490,7 @@ impl Dispatcher {
             self.post.metrics().count_drops("control-oversized", 1);
             return None;
         }
+
         match signed.verify(self.post.context(), &key) {
             Ok(batch) => Some(batch),
             Err(error) => {

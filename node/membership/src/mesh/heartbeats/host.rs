@@ -119,6 +119,7 @@ impl Host {
     fn tick(&mut self) {
         self.observe();
         self.renew_signatures();
+
         let now = self.post.now();
         let mut due = Vec::new();
         for (sector, heartbeat) in &mut self.heartbeats {
@@ -127,11 +128,13 @@ impl Host {
                 heartbeat.committed = committed;
                 heartbeat.sender.on_committed(committed);
             }
+
             let generation = self.sectors.registry().generation(*sector);
             if std::mem::replace(&mut heartbeat.generation, generation) != generation {
                 // A new group starts without heartbeats, so it would reject a delta.
                 heartbeat.sender.on_full_requested();
             }
+
             if heartbeat.committed == 0 {
                 // If the first batch was lost while the mesh was forming, resend it before the next
                 // regular heartbeat.
@@ -143,6 +146,7 @@ impl Host {
                     heartbeat.sender.on_full_requested();
                 }
             }
+
             due.extend(
                 heartbeat
                     .sender
@@ -150,6 +154,7 @@ impl Host {
                     .map(|batch| (*sector, batch)),
             );
         }
+
         for (sector, batch) in due {
             self.send(sector, batch);
         }
@@ -178,6 +183,7 @@ impl Host {
             else {
                 continue;
             };
+
             let sector = agent.cluster.sector;
             let heartbeat = self
                 .heartbeats
@@ -192,6 +198,7 @@ impl Host {
                     polls_uncommitted: 0,
                     generation: self.sectors.registry().generation(sector),
                 });
+
             match heartbeat.sender.observe(report) {
                 Ok(()) => {
                     seen.entry(sector).or_default().insert(report.agent);
@@ -201,6 +208,8 @@ impl Host {
                 }
             }
         }
+
+        // Remove the agents that were not reported this time.
         for (sector, heartbeat) in &mut self.heartbeats {
             let agents = seen.remove(sector).unwrap_or_default();
             for gone in heartbeat.agents.difference(&agents) {
@@ -231,6 +240,7 @@ impl Host {
                 known yet");
             return;
         };
+
         let batch = batch.sign(self.post.context(), &self.post.key());
         if self
             .heartbeats
@@ -250,6 +260,7 @@ impl Host {
                 },
             );
         }
+
         self.post.metrics().beats.inc();
         self.post
             .notify(target, ControlNotice::Batch { sector, batch });

@@ -118,6 +118,7 @@ impl HeartbeatRelays {
                 tracing::debug!(%cluster, "stopped leading the cluster");
             }
             relays.retain(|cluster, _| led.contains_key(cluster));
+
             for (cluster, tenure) in led {
                 if !relays.contains_key(cluster) {
                     let _span = sector_span(cluster.sector).entered();
@@ -129,6 +130,7 @@ impl HeartbeatRelays {
                     roster: Arc::default(),
                 });
                 relay.tenure = *tenure;
+
                 if !Arc::ptr_eq(&relay.roster, &roster) {
                     relay
                         .aggregator
@@ -207,6 +209,7 @@ fn act(
     let Some(coordinator) = coordinators.get(cluster.sector) else {
         return;
     };
+
     let notice = match action {
         AggregatorAction::Forward(batches) => ControlNotice::Forward {
             cluster,
@@ -219,6 +222,7 @@ fn act(
         }
         AggregatorAction::Cleared { host } => ControlNotice::Cleared { cluster, host },
     };
+
     post.metrics().beats.inc();
     post.notify(coordinator.node, notice);
 }
