@@ -71,20 +71,22 @@ impl SystemFiles {
     /// Returns the state of the machine's own batteries. The batteries of mice and other devices do
     /// not count.
     pub fn battery(&self) -> Option<Battery> {
-        let is =
-            |supply: &Path, file: &str, value: &str| read(supply, file).as_deref() == Some(value);
         let mut supplies = self.list("sys/class/power_supply");
-        supplies.retain(|supply| !is(supply, "scope", "Device"));
+        supplies.retain(|supply| !has_value(supply, "scope", "Device"));
         let (batteries, chargers): (Vec<_>, Vec<_>) = supplies
             .iter()
-            .partition(|supply| is(supply, "type", "Battery"));
+            .partition(|supply| has_value(supply, "type", "Battery"));
+
         // A battery also discharges while it is plugged in, if it is above its charge threshold.
         let is_discharging = batteries
             .iter()
-            .any(|battery| is(battery, "status", "Discharging"))
-            && !chargers.iter().any(|charger| is(charger, "online", "1"));
+            .any(|battery| has_value(battery, "status", "Discharging"))
+            && !chargers
+                .iter()
+                .any(|charger| has_value(charger, "online", "1"));
         let charge_percent =
             read(batteries.first()?, "capacity").and_then(|text| text.parse().ok());
+
         Some(Battery {
             is_discharging,
             charge_percent,
@@ -107,6 +109,8 @@ impl SystemFiles {
         };
         let id = read(device, "vendor")?;
         let (_, vendor) = VENDORS.iter().find(|(known, _)| *known == id)?;
+
+        // NVIDIA's driver reports the model in `/proc`. Without any name, use the PCI device id.
         let nvidia = read(
             &self
                 .0
@@ -127,6 +131,7 @@ impl SystemFiles {
             .or_else(|| read(device, "product_name"))
             .filter(|name| !name.is_empty());
         let name = name.or_else(|| Some(format!("{vendor} {kind} {}", read(device, "device")?)))?;
+
         let memory_bytes =
             read(device, "mem_info_vram_total").and_then(|text| text.parse::<u64>().ok());
         Some(Accelerator {
@@ -144,6 +149,10 @@ impl SystemFiles {
         paths.sort();
         paths
     }
+}
+
+fn has_value(dir: &Path, file: &str, value: &str) -> bool {
+    read(dir, file).as_deref() == Some(value)
 }
 
 fn read(dir: &Path, file: &str) -> Option<String> {

@@ -80,6 +80,7 @@ impl CpuTimes {
         let &[user, nice, system, ..] = ticks.as_slice() else {
             return None;
         };
+
         let cores = stat
             .lines()
             .skip(1)
@@ -87,12 +88,15 @@ impl CpuTimes {
             .count()
             .try_into()
             .ok()?;
+
+        // The fourth and fifth fields are `idle` and `iowait`.
         let idle = ticks
             .iter()
             .skip(3)
             .take(2)
             .copied()
             .fold(0, u64::saturating_add);
+
         Some(Self {
             cores,
             user,
@@ -115,6 +119,7 @@ impl CpuTimes {
         let system = (since(self.system, before.system) * user)
             .checked_div(user + nice)
             .unwrap_or(0);
+
         let scaled = (user + system).saturating_mul(u128::from(self.cores) * 1_000);
         scaled
             .checked_div(since(self.total, before.total))?

@@ -26,6 +26,7 @@ impl Policy {
         limits: &OwnerLimits,
         now: TimeMs,
     ) -> ResourceOffer {
+        // A hot CPU must cool below the limit by a margin, so that the offer does not flap.
         let degrees = readings.temperature_c.unwrap_or(0);
         let resume_c = limits.temperature_c.saturating_sub(COOLING_C);
         self.is_hot = if self.is_hot {
@@ -33,6 +34,8 @@ impl Policy {
         } else {
             degrees >= limits.temperature_c
         };
+
+        // A higher load counts at once, and a lower load only after `RECOVERY_MS`.
         let taken = readings.load_millicores.unwrap_or(0).saturating_add(500) / 1_000;
         if taken >= self.taken.0 || now.since_ms(self.taken.1) >= RECOVERY_MS {
             self.taken = (taken, now);
@@ -40,6 +43,7 @@ impl Policy {
         let taken = self.taken.0;
         let all = readings.machine_cores;
         let idle = all.saturating_sub(taken);
+
         let (state, slots, reason) = if !limits.is_enabled {
             (
                 OfferState::Disabled,
@@ -79,6 +83,7 @@ impl Policy {
                 "all that the owner allows is offered".to_owned(),
             )
         };
+
         ResourceOffer {
             state,
             slots,

@@ -37,18 +37,21 @@ impl Sensors {
         let files = SystemFiles::open()
             .inspect_err(|error| tracing::warn!(%error, "some hardware is unknown"))
             .ok();
+
         let mut thermometers: Vec<Component> = Components::new_with_refreshed_list().into();
         thermometers.retain(|it| {
             CPU_LABELS
                 .iter()
                 .any(|word| it.label().to_lowercase().contains(word))
         });
+
         // On Linux, this respects the CPU affinity and the cgroup's CPU quota.
         let cores = available_parallelism()
             .map_or(1, |cores| u32::try_from(cores.get()).unwrap_or(u32::MAX));
         let cpu_times = CpuTimes::read()
             .inspect_err(|error| tracing::warn!(%error, "the CPU load is unknown"))
             .ok();
+
         let detected = files.iter().flat_map(SystemFiles::accelerators);
         let mut accelerators: Vec<_> = detected
             .map(|it| Accelerator {
@@ -60,9 +63,11 @@ impl Sensors {
             name: name.to_owned(),
             memory_mib: None,
         }));
+
         let machine_cores = cpu_times.map_or(0, |times| times.cores).max(cores);
         let allocation = Allocation::read(|name| std::env::var(name).ok());
         let cores = cores.min(allocation.cores.unwrap_or(u32::MAX));
+
         let readings = Readings {
             cores,
             machine_cores,
@@ -94,6 +99,7 @@ impl Sensors {
             .cpu_times
             .zip(before)
             .and_then(|(it, before)| it.load_millicores(&before));
+
         let elapsed_ms = now.since_ms(std::mem::replace(&mut self.cpu_read, now));
         let busy_us = self
             .cpu_times
@@ -103,6 +109,7 @@ impl Sensors {
         let used_millicores =
             busy_us.and_then(|busy_us| u32::try_from(busy_us.checked_div(elapsed_ms)?).ok());
         self.readings.used_millicores = used_millicores.map(|used| used.min(all_millicores));
+
         if now.since_ms(self.slow_read) >= SLOW_INTERVAL_MS {
             self.slow_read = now;
             self.read_slow();
@@ -113,6 +120,7 @@ impl Sensors {
         let readings = &mut self.readings;
         let mut system = System::new();
         system.refresh_memory();
+
         let limit_bytes = self
             .files
             .as_ref()
@@ -127,6 +135,7 @@ impl Sensors {
             .total_memory()
             .saturating_sub(system.available_memory())
             >> 20;
+
         // The data directory may not exist yet.
         let disk = self
             .data_dir
@@ -134,6 +143,7 @@ impl Sensors {
             .chain([Path::new(".")])
             .find_map(|dir| rustix::fs::statvfs(dir).ok());
         readings.disk_free_mib = disk.map(|disk| disk.f_bavail.saturating_mul(disk.f_frsize) >> 20);
+
         for thermometer in &mut self.thermometers {
             thermometer.refresh();
         }
@@ -142,6 +152,7 @@ impl Sensors {
             .filter(|it| (1.0..125.0).contains(it))
             .map(|it| it as u32)
             .max();
+
         let battery = self.files.as_ref().and_then(SystemFiles::battery);
         readings.battery = battery.map(|it| Battery {
             is_discharging: it.is_discharging,
