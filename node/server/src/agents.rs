@@ -66,6 +66,7 @@ async fn attach_group(
     let service = &state.member()?.attach_service;
     let names: Vec<AgentName> = group.agents.iter().map(|declared| declared.name).collect();
     let attached = service.attach_group(group.agents).await.map_err(refusal)?;
+
     // An earlier agent with one of these names may have had a spending limit.
     for name in names {
         if let Err(error) = state.tokens().set_agent_limit(name, Uftns::ZERO) {
@@ -76,6 +77,7 @@ async fn attach_group(
             return Err(error.into());
         }
     }
+
     publish_or_detach(&state, &attached.agents, &attached.token).await?;
     Ok(Json(attached))
 }
@@ -171,6 +173,7 @@ async fn log(
     let known: Vec<_> = current
         .chain(kept.iter().map(|row| (row.agent, row.name)))
         .collect();
+
     let by_id = || {
         known
             .iter()
@@ -187,12 +190,14 @@ async fn log(
         .rows()
         .into_iter()
         .find(|row| row.name == name);
+
     let mut lines = match agent {
         Some(agent) if attached.row(agent).is_some() => attached.log(agent),
         Some(agent) => attached.saved_log(agent),
         None if saved.is_some() => Vec::new(),
         None => return Err(unknown(name)),
     };
+
     if let Some(SavedRow {
         failure: Some(reason),
         failed_at: Some(since),
@@ -231,12 +236,14 @@ async fn trial(
     } else {
         Origin::Trial
     };
+
     let done = state
         .member()?
         .attached
         .offer(row.agent, offer, origin)?
         .outcome()
         .await?;
+
     let usage = (row.skill == Skill::Infer)
         .then(|| Usage::plausible(done.usage, input_bytes, done.output.len()));
     let price_uftns = call_price(row.skill, row.price_uftns, usage);

@@ -36,6 +36,7 @@ async fn ask(
     if gateway.models().own_account_if_public().is_some() {
         check_public_name(&question.model)?;
     }
+
     let body = RequestBody::default()
         .with("model", &question.model)
         .with(
@@ -48,6 +49,7 @@ async fn ask(
             &json!({ "progress": true, "max_cost_uftns": question.max_cost_uftns }),
         );
     let request = Request::new(Endpoint::Chat, body, caller);
+
     let sender = gateway.clone();
     let send = |request| async move { sender.send(request).await }.boxed();
     let response = gateway

@@ -96,10 +96,12 @@ impl Auth {
         if needs_no_token || scope.is_some_and(|scope| permission.is_granted_to(scope)) {
             return Ok(identity);
         }
+
         // Agent tokens are not loaded yet. Status 401 would make an attached program exit.
         if permission == Permission::Work && self.member.get().is_none() {
             return Err(ApiError::not_joined());
         }
+
         let problem = match scope {
             None if request.extensions().get::<Caller>().is_some() => {
                 return Err(ApiError::unauthorized(REVOKED));
@@ -261,6 +263,7 @@ pub(super) async fn authorize(
     let Some(share) = share else {
         return auth.run_unshared(request, next).await;
     };
+
     // All other routes reserve their bytes in the `Body` extractor, or stream them to disk.
     if request.uri().path() == "/mcp" {
         let bytes_max = mesh30k_mcp::MESSAGE_BYTES_MAX as u64;
@@ -273,6 +276,7 @@ pub(super) async fn authorize(
         let reserved = share.reserve(held_bytes).await;
         share.keep(reserved, held_bytes as usize);
     }
+
     request.extensions_mut().insert(Arc::clone(&share));
 
     let is_read = request.method() == Method::GET;
@@ -281,12 +285,17 @@ pub(super) async fn authorize(
         response = Arc::clone(&share).scope(next.run(request)) => response,
         () = Arc::clone(&auth).revoked(credential.clone(), identity) => return Err(ApiError::unauthorized(REVOKED)),
     };
+
+    // The token may have been revoked while the handler was reading.
     if is_read && scope.is_some() && auth.identify(&credential) != identity {
         return Err(ApiError::unauthorized(REVOKED));
     }
+
     if response.body().size_hint().exact().is_some() {
         return guard_buffer(response, share).await;
     }
+
+    // The body is a stream, so it is charged as it flows and ends with its token.
     let is_from_disk = response.extensions().get::<FromDisk>().is_some();
     let response = if is_from_disk {
         response

@@ -72,6 +72,7 @@ async fn list(State(state): State<ApiState>, Params(query): Params<BlobQuery>) -
     let unpinned_max = if query.all { UNPINNED_MAX } else { 0 };
     let (infos, disk) =
         blocking(move || blobs.disk().map(|disk| (blobs.list(unpinned_max), disk))).await??;
+
     Ok(Json(BlobList {
         blobs: infos.into_iter().map(row).collect(),
         other_nodes,
@@ -145,12 +146,14 @@ async fn upload_batch(
             "the batch has {count} blobs, but the limit is {BATCH_BLOBS_MAX}; split it"
         )));
     }
+
     let contents: Result<Vec<_>, _> = batch
         .contents
         .into_iter()
         .map(JsonContent::into_bytes)
         .collect();
     let contents = contents.map_err(|error| ApiError::bad_request(error.to_string()))?;
+
     let uploads = state.member()?.tasks.uploads();
     let blobs = uploads.upload_batch(caller, contents).await;
     Ok(Json(BlobRefs {
@@ -198,6 +201,8 @@ async fn show(
     let Payer::Token(token) = caller.payer() else {
         return Ok(Json(row(blocking(move || blobs.find(&hash)).await??)));
     };
+
+    // A token sees only the files that it has uploaded.
     let uploads = state.member()?.tasks.uploads();
     let unknown = ApiError::not_found(format!(
         "this token has uploaded no file with the full hash {hash:.64}"
@@ -208,12 +213,14 @@ async fn show(
     {
         return Err(unknown);
     }
+
     let info = blocking(move || blobs.find(&hash)).await??;
     // Whether a directory is complete would reveal whether other people have the files that it
     // names.
     if info.is_directory || !info.is_complete || info.replica_for.is_some() {
         return Err(unknown);
     }
+
     Ok(Json(row(BlobInfo {
         pin: None,
         replicas: Vec::new(),

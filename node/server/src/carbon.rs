@@ -130,6 +130,7 @@ pub(super) async fn account(
 fn account_of(state: &dyn StateRead, account: AccountId) -> Result<CarbonAccount, StateError> {
     let region = query::account(state, &account)?.and_then(|record| record.attested_region());
     let regions = query::regions(state)?;
+
     let node = match query::node_of_account(state, &account)? {
         Some(node) => query::node(state, node)?,
         None => None,
@@ -144,6 +145,7 @@ fn account_of(state: &dyn StateRead, account: AccountId) -> Result<CarbonAccount
             hardware,
         })
     });
+
     let purposes = Purpose::ALL
         .iter()
         .filter(|purpose| purpose.needs_attestation())
@@ -155,6 +157,7 @@ fn account_of(state: &dyn StateRead, account: AccountId) -> Result<CarbonAccount
                 attested_until,
             })
         });
+
     let (reviewers, needed) = query::reviewers_of(state, &account)?;
     let mut pending = Vec::new();
     // The lookup uses only the kind of a declaration, so the values are placeholders. Hardware is
@@ -172,6 +175,7 @@ fn account_of(state: &dyn StateRead, account: AccountId) -> Result<CarbonAccount
             .attested_by
             .retain(|reviewer| reviewers.contains(reviewer));
     }
+
     let baseline_region = query::baseline_region(state, &account)?.unwrap_or(Region::UNKNOWN);
     Ok(CarbonAccount {
         region,

@@ -103,6 +103,7 @@ async fn chain(
             .map_err(|error| ApiError::internal(&error))
     };
     let attested_head = head(1)?.or(head(2)?);
+
     Ok(Json(ConflictChain {
         records: state
             .member()?
@@ -120,6 +121,7 @@ async fn inject(
     if !state.harness().is_enabled() {
         return Err(disabled());
     }
+
     match inject {
         Injection::Fault { agents, fault } => {
             for agent in agents {

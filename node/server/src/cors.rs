@@ -43,12 +43,14 @@ pub(super) async fn cors(
     let Some(origin) = allowed_origin(&hosts, &request).cloned() else {
         return next.run(request).await;
     };
+
     let is_preflight = request.method() == Method::OPTIONS;
     let mut response = if is_preflight {
         preflight(request.headers())
     } else {
         next.run(request).await
     };
+
     let headers = response.headers_mut();
     headers.insert(header::ACCESS_CONTROL_ALLOW_ORIGIN, origin);
     headers.insert(
@@ -69,6 +71,7 @@ fn preflight(asked: &HeaderMap) -> Response {
         header::ACCESS_CONTROL_MAX_AGE,
         HeaderValue::from(PREFLIGHT_MAX_AGE_S),
     );
+
     // Each SDK sends headers of its own, and a wildcard would not cover `authorization`.
     if let Some(names) = asked.get(header::ACCESS_CONTROL_REQUEST_HEADERS) {
         headers.insert(header::ACCESS_CONTROL_ALLOW_HEADERS, names.clone());

@@ -103,6 +103,7 @@ fn answer((_, kind, content): File, headers: &HeaderMap) -> Response {
     } else {
         content.into_response()
     };
+
     for (name, value) in [
         (header::CONTENT_TYPE, kind),
         (header::CONTENT_SECURITY_POLICY, POLICY),

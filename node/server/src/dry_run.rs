@@ -32,6 +32,7 @@ pub(super) async fn simulate(
             "`signers` has {found} keys; the limit is {MAX_SIGNATURES}"
         )));
     }
+
     let ledger = state.ledger().clone();
     let simulated = blocking(move || {
         ledger.reader().read(|state| {
@@ -46,6 +47,7 @@ pub(super) async fn simulate(
     let (height, outcome) = simulated
         .await?
         .map_err(|error| ApiError::internal(&error))?;
+
     Ok(Json(DryRunRow {
         height,
         succeeded: outcome.is_executed(),

@@ -62,6 +62,7 @@ pub(super) async fn start(
     if !caller.has_owner_rights() {
         check_login_event(&state, &event)?;
     }
+
     let admission = if params.force {
         Admission::Anyway
     } else {
@@ -84,6 +85,7 @@ fn check_login_event(state: &ApiState, signed: &SignedEvent) -> Result<(), ApiEr
     {
         return Ok(());
     }
+
     let roster = state.ledger().reader().roster();
     let may_be_selected = |agent: &AgentId| {
         let subscribes = roster
@@ -100,6 +102,7 @@ fn check_login_event(state: &ApiState, signed: &SignedEvent) -> Result<(), ApiEr
     else {
         return Ok(());
     };
+
     Err(ApiError::refused(format!(
         "a dashboard login cannot start this event, because agent {agent} does not allow logins; \
          run `mesh30k event cascade`"

@@ -69,6 +69,8 @@ impl<S: Send + Sync, const BYTES_MAX: usize> FromRequest<S> for RawBody<BYTES_MA
         if request.body().size_hint().lower() > bytes_max as u64 {
             return Err(body_too_large(bytes_max));
         }
+
+        // Reserve the memory before reading, and afterwards keep only what the body needs.
         DefaultBodyLimit::max(bytes_max).apply(&mut request);
         let expected_bytes = request
             .body()
@@ -79,6 +81,7 @@ impl<S: Send + Sync, const BYTES_MAX: usize> FromRequest<S> for RawBody<BYTES_MA
             Some(share) => Some(share.reserve(expected_bytes).await),
             None => None,
         };
+
         let bytes = Bytes::from_request(request, state)
             .await
             .map_err(|rejection| unreadable(rejection, bytes_max))?;
@@ -116,6 +119,7 @@ impl<const BYTES_MAX: usize> RawBody<BYTES_MAX> {
         let Some(share) = &self.share else {
             return Ok(());
         };
+
         // Bodies above a model's limit are parsed only into structs, which are much smaller than a
         // `Value`.
         let is_typed = BYTES_MAX > REQUEST_BYTES_MAX;
@@ -124,6 +128,7 @@ impl<const BYTES_MAX: usize> RawBody<BYTES_MAX> {
         } else {
             parsed_bytes(json).map_err(invalid_json)?
         };
+
         // A form grows when its file becomes Base64.
         let added_bytes = json.len().saturating_sub(self.bytes.len());
         charge_values(share, values, parsed_bytes.saturating_add(added_bytes))

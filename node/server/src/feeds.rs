@@ -7,6 +7,7 @@ use axum::extract::State;
 use mesh30k_api::feeds::{EmergencyRow, IntensityAnswer, IntensityFeed, ZoneFilter, ZoneIntensity};
 use mesh30k_ledger::features::carbon::{FRESH_MS, Intensity};
 use mesh30k_ledger::query;
+use mesh30k_ledger::records::Regions;
 use mesh30k_ledger::state::{StateError, StateRead};
 use mesh30k_ledger::types::{TimeMs, Zone};
 use mesh30k_runtime::clock;
@@ -49,6 +50,7 @@ fn intensities(
     for node in query::nodes(state)? {
         hosts.insert(query::location(state, &node)?.zone);
     }
+
     let mut wanted: BTreeSet<Zone> = only.into_iter().collect();
     if only.is_none() {
         wanted.extend(table.intensities_mg_per_kwh.keys().copied().map(Zone::from));
@@ -64,34 +66,11 @@ fn intensities(
                 .chain(hosts.iter().copied()),
         );
     }
-    let row = |zone: Zone| {
-        let Intensity { mg_per_kwh, source } = query::intensity(state, zone)?;
-        let record = query::reported_intensity(state, zone)?.unwrap_or_default();
-        let fresh = record
-            .reports
-            .values()
-            .filter(|report| time.since_ms(report.at) <= FRESH_MS);
-        let mut reports_mg_per_kwh: Vec<u64> = fresh.map(|report| report.mg_per_kwh).collect();
-        reports_mg_per_kwh.sort_unstable();
-        let table_mg_per_kwh = table.intensity_mg_per_kwh(zone.country());
-        let updated_at = record.updated_at;
-        let mut history = record.history;
-        let newest = history.last().map_or(time, |last| last.hour);
-        history.retain(|past| newest.since_ms(past.hour) <= SHOWN_HISTORY_MS);
-        Ok(ZoneIntensity {
-            zone,
-            mg_per_kwh,
-            source,
-            table_mg_per_kwh,
-            reports_mg_per_kwh,
-            updated_at,
-            history,
-        })
-    };
+
     let zones = wanted
         .into_iter()
-        .map(row)
-        .collect::<Result<_, StateError>>()?;
+        .map(|zone| zone_intensity(state, &table, zone, time))
+        .collect::<Result<_, _>>()?;
     let source = table
         .sources
         .iter()
@@ -99,12 +78,43 @@ fn intensities(
     let table_source = source
         .map_or("unspecified source", |source| &source.source)
         .to_owned();
+
     Ok(IntensityAnswer {
         time,
         zones,
         hosts: hosts.into_iter().collect(),
         table_source,
         feeds,
+    })
+}
+
+fn zone_intensity(
+    state: &dyn StateRead,
+    table: &Regions,
+    zone: Zone,
+    time: TimeMs,
+) -> Result<ZoneIntensity, StateError> {
+    let Intensity { mg_per_kwh, source } = query::intensity(state, zone)?;
+    let record = query::reported_intensity(state, zone)?.unwrap_or_default();
+    let fresh = record
+        .reports
+        .values()
+        .filter(|report| time.since_ms(report.at) <= FRESH_MS);
+    let mut reports_mg_per_kwh: Vec<u64> = fresh.map(|report| report.mg_per_kwh).collect();
+    reports_mg_per_kwh.sort_unstable();
+
+    let mut history = record.history;
+    let newest = history.last().map_or(time, |last| last.hour);
+    history.retain(|past| newest.since_ms(past.hour) <= SHOWN_HISTORY_MS);
+
+    Ok(ZoneIntensity {
+        zone,
+        mg_per_kwh,
+        source,
+        table_mg_per_kwh: table.intensity_mg_per_kwh(zone.country()),
+        reports_mg_per_kwh,
+        updated_at: record.updated_at,
+        history,
     })
 }
 

@@ -88,6 +88,7 @@ async fn validators(State(state): State<ApiState>) -> Result<Json<ValidatorsAnsw
             .map(|address| format!("{address}/p2p/{}", node.peer))
             .collect()
     };
+
     let answer = state.ledger().reader().read(|state| {
         let now = query::validator_set(state)?;
         let next = query::next_validator_set(state)?;
@@ -111,6 +112,7 @@ async fn validators(State(state): State<ApiState>) -> Result<Json<ValidatorsAnsw
                 term_ends: query::validator_term(state, seat.node)?.and_then(|term| term.until),
             })
         };
+
         let pending = query::pending_seats(state)?;
         let absent = pending
             .iter()
@@ -123,6 +125,7 @@ async fn validators(State(state): State<ApiState>) -> Result<Json<ValidatorsAnsw
             validator_key: seat.key,
             expires,
         };
+
         Ok::<_, StateError>(ValidatorsAnswer {
             epoch: query::epoch(state)?,
             quorum: now.quorum(),
@@ -149,17 +152,13 @@ async fn roles(State(state): State<ApiState>) -> Result<Json<Vec<RoleHolderRow>>
         ] {
             for (account, term) in query::terms(state, role)? {
                 if term.is_running(now) {
-                    let node = query::node_of_account(state, &account)?;
-                    let since = term.since;
-                    let until = term.until;
-                    let consecutive_terms = term.consecutive;
                     rows.push(RoleHolderRow {
                         role,
                         account,
-                        node,
-                        since,
-                        until,
-                        consecutive_terms,
+                        node: query::node_of_account(state, &account)?,
+                        since: term.since,
+                        until: term.until,
+                        consecutive_terms: term.consecutive,
                     });
                 }
             }

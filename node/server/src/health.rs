@@ -46,6 +46,7 @@ async fn order(
     let signed = decode(&unhex("hex", &body.hex)?, MAX_SIGNED_COMMAND_BYTES).map_err(|error| {
         ApiError::bad_request(format!("`hex` is not a signed breaker command: {error}"))
     })?;
+
     let mesh = &state.member()?.mesh;
     mesh.health()
         .order(signed, mesh.now())

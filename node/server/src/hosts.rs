@@ -37,6 +37,7 @@ impl AllowedHosts {
         let (Some(host), None) = (hosts.next(), hosts.next()) else {
             return Err(ApiError::forbidden("exactly one Host header is required"));
         };
+
         match split_authority(text(host)) {
             Some((name, _)) if is_loopback(name) || self.has_host(name) => Ok(()),
             Some((name, _)) => Err(ApiError::forbidden(format!(
@@ -68,6 +69,7 @@ impl AllowedHosts {
                  the [api] section of the node's configuration and restart it"
             )));
         }
+
         if headers
             .get_all(FETCH_SITE)
             .iter()
@@ -119,6 +121,7 @@ pub(super) fn is_remote(request: &Request) -> bool {
         .get_all(header::ORIGIN)
         .iter()
         .chain(headers.get_all(header::REFERER));
+
     request.version() == Version::HTTP_10
         || !host.is_some_and(|(name, _)| is_loopback(name))
         || urls.any(|url| !url_host(text(url)).is_some_and(|(name, _)| is_loopback(&name)))

@@ -33,6 +33,7 @@ fn read(state: &dyn StateRead, id: NodeId) -> Result<Option<HubStatus>, StateErr
     let Some(node) = query::node(state, id)? else {
         return Ok(None);
     };
+
     let is_volunteer = node.service.is_volunteer;
     let seats = node.voter_seats;
     // The ledger treats every volunteer as proven if new hosts have no agent limit.
@@ -44,6 +45,7 @@ fn read(state: &dyn StateRead, id: NodeId) -> Result<Option<HubStatus>, StateErr
         is_exempt || is_attested,
         is_exempt || node.sector.is_none(),
     );
+
     Ok((is_volunteer || seats > 0).then_some(HubStatus {
         is_volunteer,
         seats,

@@ -46,6 +46,8 @@ async fn accept(state: &ApiState, app: &Router, shutdown: &CancellationToken) {
             Err(_) => shared_tick::sleep(CHECK_INTERVAL).await,
         }
     };
+
+    // All connections of a task share one budget.
     let mut budgets: BTreeMap<Hash, (Task, CallGroup)> = BTreeMap::new();
     while let Some(GatewayConnection { task, stream }) = tunnels.next_gateway_connection().await {
         let id = task.status().id;
@@ -56,6 +58,7 @@ async fn accept(state: &ApiState, app: &Router, shutdown: &CancellationToken) {
         let (_, budget) = budgets
             .entry(id)
             .or_insert_with(|| (task.clone(), CallGroup::resumed(limit, used)));
+
         let job = (task.submitter().job(id), budget.clone());
         let app = Router::new()
             .fallback_service(app.clone())
@@ -97,6 +100,7 @@ async fn admit(
             "a job reaches only the paths below {ROOT}/; use $OPENAI_BASE_URL"
         )));
     }
+
     let headers = request.headers_mut();
     for name in IGNORED_HEADERS {
         headers.remove(name);
@@ -105,6 +109,7 @@ async fn admit(
     // This marks the request as remote, so it gets nothing that a local client gets without a
     // token.
     headers.insert(header::VIA, HeaderValue::from_static("1.1 mesh30k"));
+
     request.extensions_mut().insert(caller);
     request.extensions_mut().insert(budget);
     Ok(next.run(request).await)

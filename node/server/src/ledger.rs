@@ -50,6 +50,7 @@ pub(super) async fn submit(
     Body(body): Body<HexBody>,
 ) -> Result<Submitted<TransactionRow>, ApiError> {
     let signed = read_signed("hex", &body.hex)?;
+
     let id = if signed.tx.op.needs_operators() {
         state
             .member()?
@@ -64,12 +65,14 @@ pub(super) async fn submit(
             .unwrap_or(Err(SubmitError::Closed))
             .map_err(|e| submit_problem(&e))?
     };
+
     if wait.duration().is_zero() {
         return Ok(Submitted {
             is_final: false,
             answer: transaction_row(id, TxStatus::Accepted),
         });
     }
+
     let status = state
         .ledger()
         .transactions()
@@ -96,6 +99,7 @@ pub(super) async fn submit_batch(
             "`hex` has {found} transactions; the limit is {MAX_TRANSACTIONS}"
         )));
     }
+
     let batch = body
         .hex
         .iter()
@@ -106,6 +110,7 @@ pub(super) async fn submit_batch(
             "freezes and thaws cannot be batched; send each to /v1/transactions",
         ));
     }
+
     let answers = admit(&state, batch).await?;
     let mut ids = Vec::with_capacity(answers.len());
     let mut refused = Vec::new();
@@ -118,6 +123,7 @@ pub(super) async fn submit_batch(
             }),
         }
     }
+
     let accepted = ids.len();
     let done = if wait.duration().is_zero() {
         Vec::new()
@@ -128,6 +134,7 @@ pub(super) async fn submit_batch(
             .wait_all(ids, wait.duration())
             .await
     };
+
     let answer = BatchAnswer {
         accepted,
         refused,
@@ -218,6 +225,8 @@ pub(super) fn account_row(state: &ApiState, id: &AccountId) -> Result<AccountRow
         ))
     });
     let (account, grant_uftns, tip) = read.map_err(|error| ApiError::internal(&error))?;
+
+    // A scope's account numbers its freeze commands, which may be ahead of the ledger.
     let (account, pending_nonce) = if let Some(scope) = id.scope() {
         let nonce = state.member()?.mesh.freezes().pending_nonce(scope);
         let nonce = nonce.map_err(|error| ApiError::internal(&error))?;
@@ -233,6 +242,7 @@ pub(super) fn account_row(state: &ApiState, id: &AccountId) -> Result<AccountRow
             .pending_nonce(id, account.nonce);
         (account, nonce)
     };
+
     Ok(AccountRow {
         account: *id,
         balance_uftns: account.balance,
@@ -389,6 +399,7 @@ pub(super) async fn block(
         BlockName::Latest => tip,
         BlockName::At(height) => height,
     };
+
     let stored = blocking(move || ledger.reader().store().block(height))
         .await?
         .map_err(|error| ApiError::internal(&error))?;
@@ -404,6 +415,7 @@ pub(super) async fn block(
         })
     };
     let stored = stored.ok_or_else(missing)?;
+
     let header = stored.block.header;
     let transactions: Vec<Hash> = stored
         .block

@@ -20,18 +20,21 @@ pub(super) async fn list(State(state): State<ApiState>) -> Result<Json<MemberLis
     let now = ledger.reader().tip().time;
     let mut invitations = ledger.reader().read(query::invitations).map_err(internal)?;
     invitations.retain(|invitation| invitation.is_usable(now));
+
     let members = rows(&state).map_err(internal)?;
     let mut unconfirmed = ledger
         .trust()
         .branch()
         .unacknowledged(&members.iter().map(|member| member.node).collect());
     unconfirmed.retain(|node| state.node() != Some(*node));
+
     let has_members = ledger.reader().genesis().kind().is_membership_closed();
     let digest = if has_members {
         Some(ledger.reader().read(admission_digest).map_err(internal)?)
     } else {
         None
     };
+
     Ok(Json(MemberList {
         members,
         invitations,
@@ -59,8 +62,10 @@ pub(super) fn rows(state: &ApiState) -> Result<Vec<MemberRow>, StateError> {
     for member in &mut seen {
         member.is_online &= !state.has_forked(member.node);
     }
+
     let needed = must_stay(&seen, &state.removal().non_voting(ledger, state.control()));
     let relay = only_relay(&seen, &roster, state.control());
+
     ledger.reader().read(|view| {
         let operators = query::operators(view)?;
         let mut rows = Vec::new();
@@ -73,6 +78,7 @@ pub(super) fn rows(state: &ApiState) -> Result<Vec<MemberRow>, StateError> {
             let (Some(seen), Some(node), Some(peer)) = (seen, node, peer) else {
                 continue;
             };
+
             rows.push(MemberRow {
                 node: member.node,
                 name: member.name,

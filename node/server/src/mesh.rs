@@ -85,6 +85,7 @@ pub(super) async fn find(
     let Some(text) = text else {
         return Ok(Json(mesh.found(&query).await));
     };
+
     let query = Query {
         capabilities: query.capabilities.union(Capabilities::ATTACHED),
         ..query
@@ -122,6 +123,7 @@ pub(super) async fn history(
         Some("week") => Resolution::Week,
         Some(other) => return Err(unknown("resolution", other, "hour, day or week")),
     };
+
     let mesh = &state.member()?.mesh;
     let (found, what) = match (params.agent, params.sector) {
         (Some(agent), None) => (
@@ -134,6 +136,7 @@ pub(super) async fn history(
         ),
         _ => return Err(ApiError::bad_request("specify either `agent` or `sector`")),
     };
+
     let missing = || {
         format!(
             "this node has no history of {what}; only the voters of a sector keep its history, so \
@@ -150,6 +153,7 @@ fn query(params: FindParams) -> Result<Query, ApiError> {
         let words = "sense, actuate, compute, infer, store, relay, review, run or attached";
         capabilities = capabilities.union(known.ok_or_else(|| unknown("capability", name, words))?);
     }
+
     let order = match params.sort.as_deref() {
         None | Some("score") => SortKey::Score,
         Some("impedance") => SortKey::Impedance,
@@ -164,6 +168,7 @@ fn query(params: FindParams) -> Result<Query, ApiError> {
             ));
         }
     };
+
     let state = match params.state.as_deref() {
         None | Some("active") => Some(AgentState::Active),
         Some("degraded") => Some(AgentState::Degraded),
@@ -179,12 +184,14 @@ fn query(params: FindParams) -> Result<Query, ApiError> {
             ));
         }
     };
+
     let n = params.n.unwrap_or(FOUND_ROWS);
     if n == 0 || n > FOUND_ROWS_MAX {
         return Err(ApiError::bad_request(format!(
             "`n` is {n}; expected 1 to {FOUND_ROWS_MAX}"
         )));
     }
+
     let FindParams {
         max_score,
         class,

@@ -22,6 +22,7 @@ pub(super) fn offenders(state: &ApiState) -> Vec<OffenderRow> {
         .read(|state| query::validator_set(state))
         .map(|set| set.0)
         .ok();
+
     let split_order = ledger.health().split_order();
     let offences = ledger
         .health()
@@ -47,6 +48,7 @@ pub(super) fn offenders(state: &ApiState) -> Vec<OffenderRow> {
             format!("two headers with votes at height {height}"),
         )
     }));
+
     if let Ok(member) = state.member() {
         rows.extend(
             member
@@ -65,6 +67,7 @@ pub(super) fn offenders(state: &ApiState) -> Vec<OffenderRow> {
             .filter(|(_, one)| !one.remaining.is_zero());
         rows.extend(in_sectors.map(|(sector, offence)| suspended(Some(sector), offence, now)));
     }
+
     if let Some(seats) = seats {
         rows.retain(|row| row.sector.is_some() || seats.iter().any(|seat| seat.node == row.node));
     }
@@ -155,6 +158,7 @@ fn equivocators(ledger: &LedgerHandle) -> Vec<OffenderRow> {
             evidence,
         ))
     });
+
     let mut rows: Vec<OffenderRow> = pending.collect();
     rows.sort_by_key(|row| row.node);
     rows.dedup_by_key(|row| row.node);

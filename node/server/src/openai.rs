@@ -184,6 +184,7 @@ pub(super) async fn convert_errors(request: HttpRequest, next: Next) -> Response
     if !is_problem || !is_for_gateway(uri.path(), response.status()) {
         return response;
     }
+
     let (mut parts, body) = response.into_parts();
     let bytes = axum::body::to_bytes(body, PROBLEM_BYTES_MAX)
         .await
@@ -191,6 +192,7 @@ pub(super) async fn convert_errors(request: HttpRequest, next: Next) -> Response
     let detail = serde_json::from_slice::<Problem>(&bytes)
         .map(|problem| problem.detail)
         .unwrap_or_default();
+
     let endpoint = Endpoint::ALL
         .into_iter()
         .find(|endpoint| uri.path().ends_with(endpoint.path()));

@@ -74,6 +74,7 @@ fn describe(routes: &[Described], context: &mut GenContext) -> Value {
         }
         paths[route.path][route.method.as_str().to_lowercase()] = json!(operation);
     }
+
     json!({
         "openapi": "3.1.0",
         "info": { "title": "mesh30k", "version": "1", "description": ABOUT },
@@ -94,10 +95,12 @@ fn request(Described { route, takes, .. }: &Described, context: &mut GenContext)
         summary: Some(route.summary.to_owned()),
         ..Operation::default()
     };
+
     takes(context, &mut operation);
     for scheme in auth::schemes(route.permission) {
         scheme.opens(&mut operation);
     }
+
     for parameter in operation
         .parameters
         .iter_mut()
@@ -145,6 +148,7 @@ fn components(context: &mut GenContext) -> Value {
     let problem = context.schema.subschema_for::<Problem>();
     let mut schemas = Value::Object(context.schema.take_definitions(true));
     schemas["Problem"]["properties"]["type"]["enum"] = problem::types().into();
+
     let tokens = SCHEMES.map(|scheme| {
         (
             scheme.name.to_owned(),

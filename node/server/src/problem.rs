@@ -219,6 +219,7 @@ pub(super) async fn log_refusals(request: Request, next: Next) -> Response {
     let method = request.method().clone();
     let route = request.extensions().get::<MatchedPath>().cloned();
     let response = next.run(request).await;
+
     let status = response.status();
     if status.is_client_error() || status.is_server_error() {
         tracing::debug!(

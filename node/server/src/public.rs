@@ -71,6 +71,7 @@ async fn answer(State(files): State<PublicFiles>, method: Method, uri: Uri) -> R
         "" => INDEX,
         name => name,
     };
+
     let refusal = |status: StatusCode, text: &'static str| {
         (status, TEXT, Bytes::from_static(text.as_bytes()))
     };
@@ -90,6 +91,7 @@ async fn answer(State(files): State<PublicFiles>, method: Method, uri: Uri) -> R
             "This port serves only / and /network.json.\n",
         ),
     };
+
     let headers = [
         (header::CONTENT_TYPE, media_type),
         (header::CACHE_CONTROL, "no-cache"),
@@ -129,6 +131,7 @@ impl PrefixRateLimit {
         if client.to_canonical().is_loopback() {
             return true;
         }
+
         if now.since_ms(self.window_start) >= WINDOW_MS {
             *self = Self::starting_at(now);
         }
@@ -136,6 +139,7 @@ impl PrefixRateLimit {
         if self.connections.len() >= PREFIXES_MAX && !self.connections.contains_key(&prefix) {
             return false;
         }
+
         let connections = self.connections.entry(prefix).or_default();
         *connections = connections.saturating_add(1);
         *connections <= CONNECTIONS_PER_PREFIX

@@ -24,6 +24,7 @@ impl ApiState {
     pub(super) fn not_ready(&self) -> Vec<ReportedProblem> {
         let ledger = self.ledger();
         let mut missing = about(Kind::Behind, self.halt());
+
         let readable = ledger
             .reader()
             .read(|state| query::validator_set(state))
@@ -40,8 +41,10 @@ impl ApiState {
                 format!("cannot read the ledger: {error}; check this node's disk"),
             )),
         }
+
         missing.extend(about(Kind::Disk, ledger.disk().refusal()));
         missing.extend(about(Kind::NotReady, ledger.trust().checkpoint_warning()));
+
         let members = self.served_members();
         // `join` and `doctor` print a pause. The validators on this node's old ledger say nothing
         // about an outage.
@@ -60,6 +63,7 @@ impl ApiState {
             missing.extend(about(Kind::Unreachable, self.unreached()));
             missing.push((Kind::Behind, stalled));
         }
+
         match self.member() {
             Ok(member) => {
                 missing.extend(about(Kind::NotReady, member.mesh.not_ready()));
@@ -124,6 +128,7 @@ impl ApiState {
                 .genesis()
                 .kind()
                 .is_membership_closed();
+
         // Frozen agents are not measured, so a node that starts during a freeze would wait until
         // the thaw.
         let is_frozen = !member
@@ -202,6 +207,7 @@ impl ApiState {
                 URL";
             return hubs.connected().is_empty().then(|| hint.to_owned());
         }
+
         let validators = self
             .ledger()
             .reader()
@@ -236,6 +242,7 @@ impl ApiState {
             .silent()
             .filter(|reason| !is_stall_shown || health.stalled().as_ref() != Some(reason));
         let mut warnings = about(Kind::Validator, silent);
+
         warnings.extend(about(Kind::Unreachable, self.refused_members()));
         let members = self.served_members();
         // An offline member has its own alert.
@@ -252,6 +259,7 @@ impl ApiState {
         {
             warnings.extend(about(Kind::Unreachable, self.fork(&members)));
         }
+
         warnings.extend(about(
             Kind::Disk,
             mesh30k_runtime::losses::warning(self.ledger().disk().path()),
@@ -276,6 +284,7 @@ impl ApiState {
             Kind::Feed,
             self.grid().into_iter().flat_map(|grid| grid.warnings(now)),
         ));
+
         let Ok(member) = self.member() else {
             return warnings;
         };
@@ -347,6 +356,7 @@ impl ApiState {
                 ..Outage::default()
             };
         }
+
         let roster = mesh.roster();
         let sectors = mesh.sectors();
         let mut down = mesh.health().view().down.clone();
@@ -360,6 +370,7 @@ impl ApiState {
         );
         let is_self_reported_down = down.remove(&mesh.me());
         down.retain(|node| !self.ledger().reader().shared_roster().may_be_absent(*node));
+
         let agents: usize = down
             .iter()
             .map(|node| roster.hosted_by(*node).count())
@@ -402,6 +413,7 @@ fn own_account(state: &dyn StateRead, id: AccountId) -> Result<OwnAccount, State
     ] {
         roles.extend(query::role(state, role, &id)?.and_then(|term| Some((role, term.until?))));
     }
+
     let balance = query::account(state, &id)?.unwrap_or_default().balance;
     let funds = Uftns(balance.0.saturating_add(query::grant(state, &id)?.0));
     let pays_fees = query::base_fee(state)?.0 > 0;

@@ -121,6 +121,7 @@ async fn slow(
                 .is_none_or(|agent| of_agent(agent) == Some(*sector))
     });
     mesh.refresh(|sector| sectors.contains(&sector)).await;
+
     let now = mesh.now();
     let health = mesh.health().view();
     let mut rows = Vec::new();
@@ -153,6 +154,7 @@ async fn slow(
             });
         }
     }
+
     rows.sort_unstable_by_key(|row| {
         let severity = (row.is_routed_around, row.load.is_full(), row.z_us);
         (Reverse(severity), row.agent)

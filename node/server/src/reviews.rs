@@ -46,6 +46,7 @@ async fn answer(
             ));
         }
     };
+
     let is_accepted = state.member()?.attached.answer_review(id, outcome);
     if !is_accepted {
         return Err(ApiError::conflict(format!(

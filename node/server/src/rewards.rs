@@ -35,6 +35,7 @@ fn page_from(state: &dyn StateRead, from: &Hash) -> Result<AwardsPage, StateErro
     let awards = query::awards(state, from, ROWS_MAX + 1)?;
     let globals = query::globals(state)?;
     let now = query::tip(state)?.time;
+
     let next = awards.get(ROWS_MAX).map(|(id, _)| *id);
     let row = |(id, award): (Hash, Award)| AwardRow {
         id,

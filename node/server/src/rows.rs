@@ -20,6 +20,7 @@ pub(super) fn transaction_row(id: TxId, status: TxStatus) -> TransactionRow {
         fee_uftns: None,
         created: Vec::new(),
     };
+
     match status {
         TxStatus::Unknown => row("unknown", None),
         TxStatus::Accepted => row("accepted", None),

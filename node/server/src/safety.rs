@@ -29,6 +29,7 @@ pub(super) fn in_force(state: &ApiState) -> Result<Vec<FreezeRow>, ApiError> {
         .reader()
         .read(|state| query::freezes(state))
         .map_err(|error| ApiError::internal(&error))?;
+
     let row = |FreezeRecord {
                    scope,
                    by,
@@ -42,6 +43,7 @@ pub(super) fn in_force(state: &ApiState) -> Result<Vec<FreezeRow>, ApiError> {
         until,
         recorded,
     };
+
     let pending = view
         .active()
         .pending()

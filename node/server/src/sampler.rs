@@ -109,6 +109,7 @@ fn sample(state: &ApiState, member: &Member, before: &Totals, now: &Totals) -> S
     let minutes = now.monotonic.since_ms(before.monotonic) as f64 / 60_000.0;
     let rate = |count: u64| count as f64 / minutes;
     let is_new = |time: TimeMs| before.time < time && time <= now.time;
+
     let changed = member
         .tasks
         .list()
@@ -130,6 +131,7 @@ fn sample(state: &ApiState, member: &Member, before: &Totals, now: &Totals) -> S
         .keys()
         .filter(|node| !view.down.contains(*node))
         .count();
+
     let mg_per_kwh = roster.nodes.get(&member.mesh.me()).and_then(|node| {
         let intensity = state
             .ledger()
@@ -139,12 +141,14 @@ fn sample(state: &ApiState, member: &Member, before: &Totals, now: &Totals) -> S
     });
     let kwh_per_minute = (now.energy_j - before.energy_j) / JOULES_PER_KWH / minutes;
     let machine = member.tasks.resources().readings;
+
     let arrivals = before
         .arrivals
         .zip(now.arrivals)
         .map(|(before, now)| (now.0 - before.0, now.1 - before.1));
     // A node that is catching up executes old blocks, which are not current traffic.
     let is_current = before.is_ready && now.is_ready;
+
     [
         Some(online as f64),
         report.mode.map(|_| f64::from(report.active)),

@@ -30,6 +30,7 @@ pub(super) async fn agents(
         .as_deref()
         .filter(|words| !words.trim().is_empty())
         .map(Keywords::of);
+
     let capabilities = search
         .skill
         .map_or(Capabilities(0), |skill| skill.capabilities())
@@ -46,11 +47,13 @@ pub(super) async fn agents(
         let cannot_chat = member.gateway.models().agents_that_cannot_chat().await;
         listed.retain(|row| !cannot_chat.contains(&row.agent));
     }
+
     let mut listed = bonded_first(&state, listed).map_err(|error| ApiError::internal(&error))?;
     let mut found = listed.len();
     if keywords.is_none() {
         listed.truncate(rows_max);
     }
+
     let undescribed = |listed| DescribedRow {
         listed,
         description: None,
@@ -58,6 +61,7 @@ pub(super) async fn agents(
     };
     let mut agents: Vec<_> = listed.into_iter().map(undescribed).collect();
     let descriptions_unavailable = member.gateway.models().describe_agents(&mut agents).await;
+
     if let Some(keywords) = keywords {
         agents = keywords.search(agents, searched_text);
         found = agents.len();

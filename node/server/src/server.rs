@@ -51,6 +51,7 @@ pub async fn serve(
         shares: Shares::default(),
         work_shares: Shares::default(),
     });
+
     let api: Router = routes()
         .router
         .merge(dashboard::files())
@@ -65,6 +66,8 @@ pub async fn serve(
             .route_layer(middleware::from_fn_with_state(auth, authorize)),
         access.hosts,
     );
+
+    // Other members and jobs reach the same routes through tunnels.
     let members = super::via::serve(state.clone(), app.clone(), shutdown.clone());
     let jobs = super::job_gateway::serve(state, app.clone(), shutdown.clone());
     tokio::join!(

@@ -105,6 +105,8 @@ impl Shares {
             .filter(|((other, _), _)| *other == pool)
             .map(|(_, count)| count)
             .sum();
+
+        // A caller gets less as the pool fills, so the first callers cannot take all of it.
         let shared = pool.places / 4 * 3;
         if held >= 2 * shared.saturating_sub(used) {
             if holder.is_none() {
@@ -120,6 +122,7 @@ impl Shares {
                  ({used} of {shared} shared slots are in use); retry later"
             )));
         }
+
         places.insert((pool, holder), held + 1);
         let body_bytes = match scope {
             Some(Scope::Jobs) => self.body_bytes.with_limit(holder, JOB_CALLER_BYTES_MAX),
@@ -187,6 +190,7 @@ impl Share {
             Ok(permit) => return Ok(permit),
             Err(Exhausted::Key { available } | Exhausted::Total { available }) => available,
         };
+
         let problem = format!(
             "this request needs {bytes} bytes of memory, but its caller has {free_bytes} left"
         );

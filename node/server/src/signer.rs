@@ -78,6 +78,7 @@ async fn handle(
             ));
         }
     };
+
     let permit = COMMANDS.acquire().await.map_err(|_| ApiError::broken())?;
     let key = SecretKey::from_seed(key.to_seed());
     let client = ApiClient::new(&state.access().address.to_string()).with_token(token(&headers));
@@ -91,6 +92,7 @@ async fn handle(
         }
         .handle(request.order, step)
     });
+
     // The command's own requests need permits, so it must not hold one.
     gate::exempt(handled)
         .await?

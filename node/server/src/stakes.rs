@@ -69,6 +69,7 @@ fn stake_of(state: &dyn StateRead, owner: Owner) -> Result<Option<StakeAnswer>, 
     let Some(held) = query::account(state, &account)? else {
         return Ok(None);
     };
+
     let mut record = query::bond(state, &account)?.unwrap_or_default();
     let globals = query::globals(state)?;
     let time = query::tip(state)?.time;
@@ -76,6 +77,7 @@ fn stake_of(state: &dyn StateRead, owner: Owner) -> Result<Option<StakeAnswer>, 
     for part in &mut record.unbonding {
         part.until = globals.deadline(globals.time_of(part.until, time), time);
     }
+
     Ok(Some(StakeAnswer {
         stake: StakeRow {
             account,

@@ -43,6 +43,7 @@ impl Starting {
             step,
             over: over.clone(),
         }));
+
         let routes = dashboard::files()
             .route(routes::LIVENESS.path(), get(status::health))
             .route(routes::PROBLEM.path(), get(explain))

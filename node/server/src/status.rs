@@ -94,6 +94,7 @@ pub(super) fn current_status(state: &ApiState) -> Status {
     let alert_inputs = state.alert_inputs();
     let members = super::members::rows(state).unwrap_or_default();
     let usage = state.usage().monthly();
+
     let status = Status {
         version: control.version().release.to_string(),
         chain: context.chain.to_string(),
@@ -166,6 +167,7 @@ pub(super) fn current_status(state: &ApiState) -> Status {
         offenders: offenders(state),
         peak_rss_kib: memory_kib(std::process::id(), Memory::PeakResident).ok(),
     };
+
     Status {
         alerts: alerts(&status, &alert_inputs),
         ..status

@@ -59,6 +59,7 @@ async fn canary(
                 "proposal {id} has not started a canary; see `mesh30k gov show {id}`"
             ))
         })?;
+
     let mut row = canary_row(record, proposal.status);
     if let (ProposalStatus::Canary, Ok(member)) = (row.status, state.member()) {
         let metric = row.canary.metric;
@@ -111,6 +112,7 @@ async fn suggestions(State(state): State<ApiState>) -> Result<Json<Suggestions>,
             .map(|suggestion| draft(ledger, &daily, suggestion))
             .transpose()
     });
+
     Ok(Json(Suggestions {
         sectors: daily.sectors.iter().copied().collect(),
         days_needed: DAYS_NEEDED,
@@ -165,6 +167,7 @@ fn draft(
         recent_days,
         z_score,
     } = regression;
+
     let verb = if value > query::parameter(ledger, parameter)? {
         "Raise"
     } else {
@@ -182,6 +185,7 @@ fn draft(
         "sectors"
     };
     let [baseline, recent] = [baseline, recent].map(|value| metric.format_value(value));
+
     let tries_parameter = |record: &CanaryRecord| {
         record
             .canary
@@ -198,6 +202,7 @@ fn draft(
         .iter()
         .find(|proposal| proposal.kind == kind)
         .map(|proposal| proposal.id);
+
     Ok(Draft {
         metric,
         title: format!(

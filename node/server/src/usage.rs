@@ -45,12 +45,15 @@ impl UsageWindow {
         let Some(before) = self.last.replace(now) else {
             return;
         };
+
+        // Blocks that a node fetches to catch up are not its usual traffic.
         let elapsed_ms = now.monotonic.since_ms(before.monotonic);
         let has_caught_up =
             now.block_time.since_ms(before.block_time) > elapsed_ms.saturating_add(CATCH_UP_MS);
         if !before.is_ready || !now.is_ready || has_caught_up {
             return;
         }
+
         if self.intervals.len() >= INTERVALS_MAX {
             self.intervals.pop_front();
         }
@@ -78,6 +81,7 @@ impl UsageWindow {
             .iter()
             .map(|interval| interval.growth_bytes)
             .sum();
+
         let per_month = |bytes: u64| {
             u64::try_from(u128::from(bytes) * MONTH_MS / u128::from(elapsed_ms)).unwrap_or(u64::MAX)
         };

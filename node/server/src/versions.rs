@@ -53,6 +53,7 @@ fn group(own: Version, versions: impl Iterator<Item = (NodeId, Version)>) -> Vec
             .or_default()
             .push(node);
     }
+
     let mut rows = Vec::new();
     for ((release, is_compatible), mut nodes) in groups {
         let count = nodes.len();
@@ -65,6 +66,7 @@ fn group(own: Version, versions: impl Iterator<Item = (NodeId, Version)>) -> Vec
             nodes,
         });
     }
+
     rows.sort_by_key(|row| Reverse(row.count));
     rows.truncate(SHOWN_MAX);
     rows

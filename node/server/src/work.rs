@@ -145,6 +145,7 @@ async fn done(
         usage,
         stderr,
     } = done;
+
     let attached = &state.member()?.attached;
     let output = attached.with_collected(agent, lease, output);
     if output.len() > OUTPUT_BYTES_MAX {
@@ -163,6 +164,7 @@ async fn done(
         )?;
         return Err(ApiError::too_large(reason));
     }
+
     attached.set_other_stream(agent, lease, log_tail(&stderr));
     attached.finish(agent, lease, Ok((output, usage)))?;
     Ok(Json(Accepted {}))
@@ -222,6 +224,7 @@ async fn save_state(
             "the state has {bytes} bytes; the limit is {STATE_BYTES_MAX}"
         )));
     }
+
     let kept = spawn_blocking("agent-state", move || {
         attached.save_state(agent, lease, request.state)
     })

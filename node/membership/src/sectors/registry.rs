@@ -161,6 +161,7 @@ impl LocalRegistry {
         delta
             .batches
             .retain(|committed| !roster.is_removed(committed.signed.batch.host));
+
         let replica = copies
             .replicas
             .entry(sector)

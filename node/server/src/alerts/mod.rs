@@ -104,6 +104,7 @@ pub(super) fn alerts(status: &Status, alert_inputs: &AlertInputs) -> Vec<Finding
             .0
             .saturating_add_signed(alert_inputs.clock_offset_us / 1_000),
     );
+
     let mut all: Vec<Finding> = connection(status, now).into_iter().collect();
     all.extend(
         alert_inputs
@@ -121,6 +122,7 @@ pub(super) fn alerts(status: &Status, alert_inputs: &AlertInputs) -> Vec<Finding
             .iter()
             .map(|row| offender(row, status.kind)),
     );
+
     // Report an outage once, not once per sector.
     if alert_inputs.outage.is_self_reported_down {
         all.push(unheard());
@@ -133,6 +135,7 @@ pub(super) fn alerts(status: &Status, alert_inputs: &AlertInputs) -> Vec<Finding
             .filter(|(kind, _)| *kind != Kind::Down)
             .map(|message| reported_alert(message, false)),
     );
+
     all.extend(
         alert_inputs
             .last_event
@@ -140,6 +143,7 @@ pub(super) fn alerts(status: &Status, alert_inputs: &AlertInputs) -> Vec<Finding
             .and_then(|event| arrival(event, now)),
     );
     all.extend(status.freezes.iter().map(|freeze| frozen(freeze, now)));
+
     // Volunteers that leave together open breakers, and nobody else can bring them back.
     let breakers = status
         .health
@@ -147,6 +151,7 @@ pub(super) fn alerts(status: &Status, alert_inputs: &AlertInputs) -> Vec<Finding
         .iter()
         .filter(|row| row.is_manual || status.kind.is_membership_closed());
     all.extend(breakers.map(breaker));
+
     all.extend(conflicts(&status.conflicts));
     all.extend(disk(status));
     all.extend(alert_inputs.drain.clone());
@@ -158,6 +163,7 @@ pub(super) fn alerts(status: &Status, alert_inputs: &AlertInputs) -> Vec<Finding
             .iter()
             .flat_map(|own| account(own, status, now)),
     );
+
     all.extend(
         alert_inputs
             .network_ends
@@ -168,9 +174,11 @@ pub(super) fn alerts(status: &Status, alert_inputs: &AlertInputs) -> Vec<Finding
             .file_expires
             .and_then(|expires| network_file(expires, now)),
     );
+
     if let Some(message) = &alert_inputs.slow_disk {
         all.push(slow_disk(message, &all));
     }
+
     all.sort_by_key(|alert| (alert.severity, alert.kind));
     all.chunk_by(|a, b| (a.severity, a.kind) == (b.severity, b.kind))
         .flat_map(bounded)
@@ -254,6 +262,7 @@ fn connection(status: &Status, now: TimeMs) -> Option<Finding> {
                 .with_command(DOCTOR),
         );
     }
+
     // A dead connection can appear open for minutes, so also check whether blocks and heartbeats
     // still arrive.
     let HealthReport {
@@ -276,6 +285,7 @@ fn connection(status: &Status, now: TimeMs) -> Option<Finding> {
                 .with_command(DOCTOR),
         );
     }
+
     if status.reachability != Reachability::Outbound {
         return None;
     }
@@ -296,6 +306,7 @@ fn offender(row: &OffenderRow, kind: NetworkKind) -> Finding {
         Some(sector) => format!("voter {node} of sector {sector}"),
         None => format!("validator {node}"),
     };
+
     let suspension = row
         .suspended_until
         .map(|until| format!("It may not lead until {until}."));
@@ -319,6 +330,7 @@ fn offender(row: &OffenderRow, kind: NetworkKind) -> Finding {
             Some(format!("mesh30k gov propose remove-validator {node}")),
         )
     };
+
     let cause = format!("{who} {description} ({evidence})");
     Finding {
         command,
@@ -355,6 +367,7 @@ fn outage(
                 .with_command("mesh30k mesh member list"),
         );
     }
+
     let mut named: Vec<String> = nodes
         .iter()
         .take(ALERTS_PER_KIND_MAX)
@@ -370,6 +383,7 @@ fn outage(
             "them",
         ),
     };
+
     let severity = if *blocks_finality { Fail } else { Warn };
     let ledger = blocks_finality.then_some("Too few validators are left to finalise blocks.");
     let cause = format!(
@@ -396,6 +410,7 @@ fn arrival(event: &EventReport, now: TimeMs) -> Option<Finding> {
         },
     );
     let target = TimeMs(u64::try_from(event.at_us / 1_000).ok()?);
+
     let problem = match event.verdict() {
         Err(failure) if event.failed > 0 || event.prepared_at_cancel.is_some() => {
             failure.to_string()
@@ -413,6 +428,7 @@ fn arrival(event: &EventReport, now: TimeMs) -> Option<Finding> {
     if now.since_ms(target) >= EVENT_NOTICE_MS {
         return None;
     }
+
     let alert = Warn.of(Kind::Arrival, format!("last event: {problem}"));
     Some(alert.with_command(format!("mesh30k doctor late {}", event.event)))
 }
@@ -433,6 +449,7 @@ fn frozen(row: &FreezeRow, now: TimeMs) -> Finding {
         Freezer::Guardians(_) => "it lapses when voting ends, unless the proposal passes",
         Freezer::Vote(_) => "a vote can thaw it sooner",
     };
+
     Finding {
         scope: Some(*scope),
         ..Frozen.of(
@@ -473,6 +490,7 @@ fn breaker(
             "mesh30k mesh breaker list".to_owned(),
         )
     };
+
     let cause = format!(
         "{} is isolated by its circuit breaker: “{reason}”",
         scope_name(*scope)
@@ -590,6 +608,7 @@ fn account(own: &OwnAccount, status: &Status, now: TimeMs) -> Vec<Finding> {
                 .with_command(format!("mesh30k wallet send 1 {id} --key KEY")),
         );
     }
+
     if let Some(until) = own.locked_until.filter(|until| *until > now) {
         let cause =
             format!("this node gets no tasks or fees until {until} because of a proven offence");
@@ -598,6 +617,7 @@ fn account(own: &OwnAccount, status: &Status, now: TimeMs) -> Vec<Finding> {
                 .with_command("mesh30k wallet stake evidence"),
         );
     }
+
     for (role, until) in own
         .roles
         .iter()
@@ -639,6 +659,7 @@ fn network_file(expires: TimeMs, now: TimeMs) -> Option<Finding> {
         ),
         NOTICE_MS.. => return None,
     };
+
     let remedy = "if the founder is still the only operator, start the founder's node. Otherwise \
         the operators download the file, renew and sign it, and copy it over network.json in this \
         node's data directory";

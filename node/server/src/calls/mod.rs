@@ -74,6 +74,8 @@ async fn call(
         }
         (None, None) => None,
     };
+
+    // The task id is derived from the request id, so a repeated request finds its earlier task.
     let earlier = |id: Hash| find(&state, Caller::Token(token), &id.to_string()).ok();
     let id = match parent.as_ref().map(|parent| parent.key) {
         None => spec::task_id(token, request.request_id.as_deref())?,
@@ -84,6 +86,7 @@ async fn call(
             earlier,
         ),
     };
+
     let timeout_ms = request.timeout_ms;
     let work = blocking(move || Work::new(request)).await??;
     let part_name = work.part_name();
@@ -105,6 +108,7 @@ async fn call(
             submitted.or_else(|error| earlier(id).ok_or(error))?
         }
     };
+
     if task.part(0).is_some_and(|part| part.name != part_name) {
         return Err(ApiError::conflict(
             "this request id belongs to another request; use a new one",
@@ -131,12 +135,14 @@ async fn submit(
     if let Some(parent) = &parent {
         nested::inherit(options, parent)?;
     }
+
     let task = state
         .member()?
         .tasks
         .submit(new)
         .await
         .map_err(|error| refusal(error, is_nested))?;
+
     if let Some(parent) = parent {
         spawn("nested-call", nested::cancel_with(parent, task.clone()));
     }

@@ -18,6 +18,7 @@ pub(super) fn inherit(options: &mut TaskOptions, parent: &ParentCall) -> Result<
             parent.callers.len()
         )));
     }
+
     let remaining_ms = parent
         .deadline
         .map(|deadline| deadline.since_ms(TimeMs(clock::wall_ms())));
@@ -26,6 +27,7 @@ pub(super) fn inherit(options: &mut TaskOptions, parent: &ParentCall) -> Result<
             "the parent call's deadline has passed; stop working on it",
         ));
     }
+
     options.timeout_ms = options.timeout_ms.into_iter().chain(remaining_ms).min();
     options.callers.clone_from(&parent.callers);
     Ok(())
@@ -42,6 +44,7 @@ pub(super) fn task_id(id: Hash, key: Hash, find: impl Fn(Hash) -> Option<Task>) 
             .is_some_and(|part| part.result.as_ref().is_some_and(|it| it.exit.code() == 0));
         task.status().state.has_ended() && !has_succeeded
     };
+
     let mut id = id;
     // The node remembers a limited number of tasks, so this loop ends.
     loop {

@@ -31,6 +31,7 @@ pub(crate) async fn call_pinned(state: &ApiState, call: AgentCall) -> Result<Age
         }
         error
     };
+
     let task = match state
         .member()?
         .tasks
@@ -40,6 +41,7 @@ pub(crate) async fn call_pinned(state: &ApiState, call: AgentCall) -> Result<Age
         Err(TaskError::NotFound(_)) => submit(state, call).await.map_err(explain)?,
         found => found?,
     };
+
     let result = loop {
         match result::wait(&task, POLL).await?.state {
             CallState::Working => {}
@@ -52,6 +54,7 @@ pub(crate) async fn call_pinned(state: &ApiState, call: AgentCall) -> Result<Age
             CallState::Done(result) => break result,
         }
     };
+
     let run = task
         .part(0)
         .and_then(|part| part.result?.run)
@@ -83,6 +86,7 @@ async fn submit(
         input,
         ..CallRequest::default()
     };
+
     let work = blocking(move || Work::new(request)).await??;
     let mut new = work.into_task(state, id, caller).await?;
     new.spec.options.hosts = Vec::from_iter(host);

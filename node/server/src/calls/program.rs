@@ -29,6 +29,7 @@ pub(super) fn unpack(program: CallProgram) -> Result<(Program, Vec<Vec<u8>>), Ap
             "the call has {count} files, but the limit is {FILES_MAX}"
         )));
     }
+
     let mut blobs = vec![decode("stdin", stdin)?];
     let mut add = |bytes: Vec<u8>| {
         let blob = BlobRef::of(&bytes);
@@ -39,6 +40,7 @@ pub(super) fn unpack(program: CallProgram) -> Result<(Program, Vec<Vec<u8>>), Ap
         .map(|module| decode("the module", module))
         .transpose()?
         .map(&mut add);
+
     let mut entries = BTreeMap::new();
     for (path, content) in files {
         let relative = path.strip_prefix('/').unwrap_or(&path);
@@ -54,11 +56,14 @@ pub(super) fn unpack(program: CallProgram) -> Result<(Program, Vec<Vec<u8>>), Ap
             TreeEntry::File(add(decode(&path, content)?)),
         );
     }
+
     let tree = Tree::new(entries).map_err(|error| ApiError::bad_request(error.to_string()))?;
     let mounts = vec![Mount {
         path: "/".to_owned(),
         tree: add(tree.to_bytes()),
     }];
+
+    // Without a module, the program is a native job.
     let Some(module) = module else {
         if args.is_empty() {
             return Err(ApiError::bad_request(
@@ -80,6 +85,7 @@ pub(super) fn unpack(program: CallProgram) -> Result<(Program, Vec<Vec<u8>>), Ap
             blobs,
         ));
     };
+
     if args.is_empty() {
         args.push("program".to_owned());
     }

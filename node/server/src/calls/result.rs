@@ -37,6 +37,7 @@ pub(super) async fn wait(task: &Task, wait: Duration) -> Result<CallRow, ApiErro
     let is_overdue = status
         .ended
         .is_some_and(|ended| TimeMs(clock::wall_ms()).since_ms(ended) > SETTLE_WAIT_MS);
+
     let state = match status.state {
         TaskState::Queued | TaskState::Running => CallState::Working,
         _ if !status.is_settled && !is_overdue => CallState::Working,
@@ -73,6 +74,7 @@ async fn answer(task: &Task, status: &TaskStatus) -> Result<CallState, ApiError>
     task.acknowledge(0);
     let archive = blocking(move || File::open(lease.path()).and_then(read_archive)).await?;
     let (exit, contents, files) = archive.map_err(|error| ApiError::internal(&error))?;
+
     // A result from the cache has no run.
     let run = task.part(0).and_then(|part| part.result?.run);
     let bill = CallBill {
@@ -92,6 +94,7 @@ async fn answer(task: &Task, status: &TaskStatus) -> Result<CallState, ApiError>
         carbon_ug: status.bill.carbon_ug,
         payment: run.and_then(|run| run.payment),
     };
+
     if task.is_sandboxed() || task.is_native() {
         let [stdout, stderr] = contents.map(Content::new);
         let error = (!matches!(exit, Exit::Code(_))).then(|| describe_exit(&exit));
@@ -109,6 +112,7 @@ async fn answer(task: &Task, status: &TaskStatus) -> Result<CallState, ApiError>
             bill,
         }));
     }
+
     let [output, stderr] = contents.map(|bytes| String::from_utf8_lossy(&bytes).into_owned());
     if exit != Exit::Code(0) {
         let message: String = stderr.trim().chars().take(STDERR_CHARS_MAX).collect();

@@ -71,6 +71,7 @@ impl Work {
                 )
             }
         };
+
         Ok(Self {
             program,
             stdin: BlobRef::of(blobs.first().map_or(&[], Vec::as_slice)),
@@ -112,12 +113,14 @@ impl Work {
                     .map_err(|error| ApiError::bad_request(error.to_string()))?;
                 let (skill, unit_price) = tasks.agent_price(*query).await?;
                 query.skill = Some(skill);
+
                 let price = max_price(skill, unit_price, self.stdin.size);
                 let reserve = state
                     .ledger()
                     .reader()
                     .read(|state| needed_reserve(state, &tasks.account(), price, None));
                 let charges = reserve.map_err(|error| ApiError::internal(&error))?.total();
+
                 let timeout_ms = if skill == Skill::Infer {
                     INFER_TIMEOUT_MS
                 } else {
@@ -129,6 +132,7 @@ impl Work {
                 )
             }
         };
+
         let part = PartSpec {
             name: self.part_name(),
             stdin: self.stdin,

@@ -59,6 +59,7 @@ impl Scan {
         if (self.is_past_rollups && self.next < pruned_below) || self.next > tip.height.next() {
             *self = Self::default();
         }
+
         let page = ledger
             .store()
             .carbon_page(self.next.max(Height(1)), CarbonReport::default())
@@ -71,6 +72,7 @@ impl Scan {
         {
             row.key.requester_region = query::baseline_region(state, &row.key.requester)?;
         }
+
         self.history.add(rows.into_iter(), tip.time);
         self.next = page.next;
         self.is_past_rollups = page.next >= pruned_below;
@@ -110,6 +112,7 @@ fn summarise(
             break;
         }
     }
+
     let time = ledger.read(query::tip)?.time;
     let since = start_of(period, time);
     let sums = scan.history.breakdown(since);
@@ -123,6 +126,7 @@ fn summarise(
             .map(|account| account_summary(state, &sums, account))
             .collect::<Result<_, _>>()
     })?;
+
     let grouping_max = sums.countries.len().max(sums.grids.len());
     Ok(CarbonSummary {
         time,
@@ -168,6 +172,7 @@ fn ranked_accounts(ledger: &LedgerReader, sums: &Breakdown, named: &[AccountId])
         let sum = parts.entry(node.record.account).or_default();
         *sum = sum.saturating_add(hosted(sums, Some(*id)).parts);
     }
+
     let mut others: Vec<(AccountId, u64)> = parts
         .into_iter()
         .filter(|(account, _)| !named.contains(account))

@@ -48,6 +48,7 @@ impl<B: HttpBody<Data = Bytes> + Unpin> HttpBody for Coalesced<B> {
                 None => this.has_ended = true,
             }
         }
+
         if this.pending.is_empty() {
             return Poll::Ready(None);
         }

@@ -132,6 +132,7 @@ pub(super) async fn serve_admitted(
     let _stops_on_drop = stop.clone().drop_guard();
     let slots = Arc::new(Semaphore::new(limits.connections_max as usize));
     let evictable = Arc::new(EvictionQueue::default());
+
     let accept = async {
         loop {
             let Ok((stream, client)) = listener.accept().await else {
@@ -143,6 +144,7 @@ pub(super) async fn serve_admitted(
                 count_drop();
                 continue;
             }
+
             if slots.available_permits() == 0 {
                 count_drop();
                 if !evictable.evict_oldest() {
@@ -153,6 +155,7 @@ pub(super) async fn serve_admitted(
             let Ok(slot) = Arc::clone(&slots).acquire_owned().await else {
                 return;
             };
+
             // With Nagle's algorithm, a streamed body would wait 40 ms for the acknowledgement of
             // its headers.
             let _ = stream.set_nodelay(true);
@@ -169,11 +172,14 @@ pub(super) async fn serve_admitted(
             });
         }
     };
+
     tokio::select! {
         biased;
         () = stop.cancelled() => {}
         () = accept => {}
     }
+
+    // Getting every slot back means that all connections have closed.
     drop(listener);
     drop(slots.acquire_many(limits.connections_max).await);
 }
@@ -205,6 +211,7 @@ async fn serve_one(
     let io = TokioIo::new(StallTimeout::new(stream, &connection));
     let evicted = connection.evicted();
     let app = TowerToHyperService::new(app);
+
     let service = service_fn(move |mut request: Request<Incoming>| {
         request.extensions_mut().insert(Arc::clone(&connection));
         let busy = connection.begin_request(limits.stall_of(request.uri().path()));
@@ -226,6 +233,7 @@ async fn serve_one(
             Ok::<_, Infallible>(response.map(|body| ResponseBody::new(body, busy)))
         }
     });
+
     let mut builder = http1::Builder::new();
     builder
         .timer(TokioTimer::new())
@@ -238,6 +246,7 @@ async fn serve_one(
         () = evicted.cancelled() => return,
         () = stop.cancelled() => {}
     }
+
     served.as_mut().graceful_shutdown();
     let _ = timeout(SHUTDOWN_GRACE, served).await;
 }

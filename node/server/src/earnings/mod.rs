@@ -57,6 +57,7 @@ fn sum(
     let is_complete = tally.advance(tip.height, tip.time, budget, |height| {
         block_pay(ledger, node, height)
     })?;
+
     ledger.read(|state| {
         let Some(record) = query::node(state, node)? else {
             return Ok(None);
@@ -85,6 +86,7 @@ fn block_pay(
     let Some(stored) = stored else {
         return Ok(None);
     };
+
     let mut work = Vec::new();
     for (signed, outcome) in stored.block.transactions.iter().zip(&stored.outcomes) {
         if let Operation::EscrowRelease(release) = &signed.tx.op
@@ -111,6 +113,7 @@ fn block_pay(
             ));
         }
     }
+
     let time = stored.block.header.time;
     let transactions = stored.block.transactions.len();
     Ok(Some(BlockPay {

@@ -52,6 +52,8 @@ impl Tally {
         if self.until <= horizon || self.heights.end > end {
             *self = empty();
         }
+
+        // Scan forwards over the new blocks, and then backwards to the horizon.
         while budget > 0 && self.heights.end < end {
             let Some(block) = read(Height(self.heights.end))? else {
                 // The block is missing because the node skipped ahead to a snapshot.
@@ -62,6 +64,7 @@ impl Tally {
             self.until = block.time;
             budget = budget.saturating_sub(self.count(&block));
         }
+
         while budget > 0 && !self.has_beginning {
             let before = self.heights.start.saturating_sub(1);
             match read(Height(before))?.filter(|block| before > 0 && block.time >= horizon) {
@@ -73,6 +76,7 @@ impl Tally {
                 None => self.has_beginning = true,
             }
         }
+
         self.hours = self.hours.split_off(&horizon);
         self.agent_hours = self.agent_hours.split_off(&(horizon, AgentId(0)));
         self.since = self.since.max(horizon);

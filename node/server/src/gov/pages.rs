@@ -96,6 +96,7 @@ fn best_supported(
     let mut candidates = (ranking.entries.iter()).filter(|entry| {
         (entry.is_active || !is_filtered) && before.is_none_or(|before| entry.id < before)
     });
+
     let mut ids = Vec::new();
     for entry in candidates
         .by_ref()
@@ -105,6 +106,7 @@ fn best_supported(
             ids.push(entry.id);
         }
     }
+
     let more = ids.len().saturating_sub(offset.saturating_add(*limit)) + candidates.count();
     Ok((
         ids.into_iter().skip(*offset).take(*limit).collect(),
@@ -155,6 +157,7 @@ fn row(
     } else {
         None
     };
+
     // The current parameters are the previous values only until the proposal settles.
     let in_force = if proposal.status.is_settled() {
         None
@@ -171,6 +174,7 @@ fn row(
             .filter(|key| !new.keys.contains(key));
         changes.extend(removed.map(|key| format!("key {key} is no longer an operator")));
     }
+
     Ok(ProposalRow {
         proposal: proposal.id.0,
         status: proposal.status,
@@ -232,6 +236,7 @@ fn voter_row(
             delegate: None,
         });
     }
+
     let vote = query::effective_vote(state, proposal, &account)?;
     Ok(VoterRow {
         account,
@@ -253,6 +258,7 @@ pub(super) fn detail(
     let Some(proposal) = query::proposal(state, id)? else {
         return Ok(None);
     };
+
     let findings = query::findings(state, id)?
         .into_iter()
         .map(|(reviewer, finding)| FindingRow {
@@ -263,6 +269,7 @@ pub(super) fn detail(
             transaction: finding.transaction,
         });
     let is_settled = proposal.status.is_settled();
+
     Ok(Some(ProposalDetail {
         row: row(state, ranking, &proposal, voters)?,
         findings: findings.collect(),
@@ -294,6 +301,7 @@ fn guardian_signals(
         (ProposalStatus::Queued, kind) => kind.is_cancelable(),
         _ => false,
     };
+
     let guardians = if may_signal {
         query::holders(state, ElectedRole::Guardian)?
     } else {
@@ -302,6 +310,7 @@ fn guardian_signals(
     if guardians.is_empty() {
         return Ok(None);
     }
+
     Ok(Some(GuardianSignals {
         needed: (guardians.len() * 2).div_ceil(3),
         signalled: guardians

@@ -78,6 +78,7 @@ impl Entry {
             // Only the ledger opens elections, so they cannot be spam.
             None => proposal.quorum(),
         };
+
         Ok(Self {
             id: proposal.id,
             is_active,
@@ -197,7 +198,10 @@ impl RankingCache {
             if let Some(cached) = slot.as_ref().filter(is_usable) {
                 return Ok(Arc::clone(&cached.ranking));
             }
+
             let ranking = Arc::new(Ranking::compute(&ledger)?);
+
+            // The longer a ranking takes to compute, the longer it is reused.
             let reuse_until =
                 clock::monotonic().plus_ms((ranking.records / RECORDS_PER_SECOND) as u64 * 1_000);
             *slot = Some(Cached {
@@ -207,6 +211,7 @@ impl RankingCache {
             });
             Ok::<_, StateError>(ranking)
         });
+
         // All callers need the lock.
         gate::exempt(ranking)
             .await?

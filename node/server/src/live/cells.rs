@@ -48,6 +48,7 @@ pub(super) fn cells(
         Scope::Global | Scope::Sector(_) | Scope::Cluster(_) => None,
     });
     let alone: BTreeSet<AgentId> = alone.collect();
+
     let mut cells = String::new();
     for (sector, known) in layout.sectors.iter().zip(known) {
         for cluster in &sector.clusters {
@@ -69,6 +70,7 @@ fn of_cluster(cluster: &ClusterLayout, known: &Known, frozen: &BTreeSet<AgentId>
         view.get(*agent)
             .map_or(Cell::Silent, |record| cell(record, view.state(record, at)))
     };
+
     match known {
         Known::Copy { view, at } => cluster
             .agents
@@ -131,6 +133,7 @@ pub(super) fn class_delays(known: &[Known]) -> Vec<ClassDelayRow> {
             sketches.entry(record.class).or_default().add(record.z_us);
         }
     }
+
     let row = |(class, sketch): (AgentClass, LogSketch)| {
         let quantile = |ppm| sketch.quantile(ppm).unwrap_or_default();
         ClassDelayRow {

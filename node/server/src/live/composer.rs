@@ -105,6 +105,7 @@ impl Composer {
             self.read_at = Some(status.final_height);
             self.account = account;
         }
+
         let now = now(state);
         let bound_us = member
             .map(|member| member.mesh.clock().reading().bound_us)
@@ -135,6 +136,7 @@ impl Composer {
             self.mesh_after -= 1;
             return None;
         }
+
         let roster = member.mesh.roster();
         let now = member.mesh.now();
         let sectors = member.mesh.sectors();
@@ -149,6 +151,7 @@ impl Composer {
             self.detached = detached;
             self.roster = Some(Arc::clone(&roster));
         }
+
         let numbers: Vec<SectorId> = self
             .layout
             .sectors
@@ -161,8 +164,10 @@ impl Composer {
             .iter()
             .map(|sector| known(sectors, *sector, kept.contains(sector), now))
             .collect();
+
         let cells = cells::cells(&self.layout, &known, &member.mesh.freezes().view(), now);
         self.mesh_after = cells.len() / AGENTS_PER_SECOND_OF_DELAY;
+
         let clusters = self
             .layout
             .sectors

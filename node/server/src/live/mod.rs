@@ -168,12 +168,14 @@ pub(super) async fn live(
         ))
     };
     let viewer = state.live().enter().ok_or_else(full)?;
+
     let may_operate = identity.is_some_and(|it| Permission::Operate.is_granted_to(it.scope));
     let messages = stream::unfold(viewer, |mut viewer| async move {
         Some((viewer.next().await?, viewer))
     })
     .filter(move |(name, _)| ready(may_operate || *name != "events"))
     .map(|(name, json)| Ok::<_, Infallible>(Event::default().event(name).data(json)));
+
     // The header stops nginx from buffering the stream.
     Ok(([("x-accel-buffering", "no")], Sse::new(messages))
         .into_response()
@@ -237,6 +239,8 @@ pub async fn compose_live(state: &ApiState, stop: &CancellationToken) {
                 () = hub.0.entered.notified() => {}
             }
         }
+
+        // Stay idle around an event's target time, so that the dashboard does not delay releases.
         let now = composer::now(state);
         let wait_us = state.member().ok().and_then(|member| {
             quiet_window::wait_us(
@@ -258,6 +262,7 @@ pub async fn compose_live(state: &ApiState, stop: &CancellationToken) {
                 PACE
             }
         };
+
         tokio::select! {
             () = stop.cancelled() => return,
             () = tokio::time::sleep(pause) => {}

@@ -140,6 +140,7 @@ fn sale(state: &ApiState, id: Hash) -> Result<Sale, ApiError> {
         ))
     };
     let (content, seller) = found.ok_or_else(missing)?;
+
     Ok(Sale {
         listing: id,
         blob: BlobRef {

@@ -83,6 +83,7 @@ pub(super) fn by_prefix<T>(
             return Err(ApiError::bad_request(detail));
         }
     };
+
     let records = read(ledger, |state| table(state, &first, 2))?;
     let mut found = records
         .into_iter()

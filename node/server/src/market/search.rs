@@ -53,6 +53,7 @@ impl Search {
                 "`limit` is {limit}; expected 1 to {ROWS_MAX}"
             )));
         }
+
         Ok(Self(ListingsQuery {
             words: query.words.to_lowercase(),
             ..query
@@ -70,6 +71,7 @@ impl Search {
             .into_iter()
             .map(|key| KeyPolicy::single(key).account())
             .collect();
+
         let mut ranked = Vec::new();
         visit(ledger, query::listings, |state, id, listing| {
             let rank = (
@@ -84,6 +86,8 @@ impl Search {
             }
             Ok(())
         })?;
+
+        // Only the ranks were kept, so read the page's listings again.
         ranked.sort_unstable();
         let ids = ranked
             .iter()
@@ -117,6 +121,7 @@ impl Search {
             ""
         };
         let text = format!("{} {} {name}", terms.title, terms.about).to_lowercase();
+
         self.0
             .kind
             .as_deref()
@@ -159,6 +164,7 @@ pub(super) fn row(
         }
         Item::Credits => query::credits(state, &seller)?.map(|credits| credits.held_ug),
     };
+
     let available = if record.is_open {
         supply.unwrap_or(0).min(record.terms.stock.max(1))
     } else {

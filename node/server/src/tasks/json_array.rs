@@ -28,6 +28,7 @@ pub(super) fn json_array<T: Serialize + 'static>(
         }
         (!chunk.is_empty()).then_some(Ok(chunk))
     });
+
     let chunks = std::iter::once(Ok(b"[".to_vec()))
         .chain(chunks)
         .chain([Ok(b"]".to_vec())]);

@@ -105,6 +105,7 @@ async fn submit(
     if caller == Caller::Login {
         check_login_task(&spec)?;
     }
+
     let mut new = NewTask::new(spec, caller);
     let asks_any_model = matches!(
         new.spec.program,
@@ -122,6 +123,7 @@ async fn submit(
             .agents_that_cannot_chat()
             .await;
     }
+
     let tasks = state.member()?.tasks.clone();
     // A submission always outlives its client, so it must hold the request's share.
     let task = detached(async move { tasks.submit(new).await }).await??;

@@ -63,6 +63,7 @@ pub(super) async fn open(
         (Some(_), _) => return Err(ApiError::unauthorized("only the node's owner can do this")),
     };
     let tunnel = opened.map_err(problem)?;
+
     let tokens = state.tokens().clone();
     let relayed = async move {
         let client = TokioIo::new(upgrade.await.map_err(io::Error::other)?);
@@ -78,6 +79,7 @@ pub(super) async fn open(
             tracing::debug!(%error, "a client's tunnel ended");
         }
     });
+
     let headers = [
         (header::CONNECTION, "upgrade"),
         (header::UPGRADE, UPGRADE_PROTOCOL),

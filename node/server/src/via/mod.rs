@@ -79,6 +79,7 @@ async fn forward(State(state): State<ApiState>, request: Request) -> Result<Resp
         target: target.to_owned(),
         content: Content::of(&parts.headers, &content),
     };
+
     let problem = |failure: Failure| {
         let detail = format!("cannot use {}: {failure}", name_of(&state, member));
         match failure.code {
@@ -88,6 +89,7 @@ async fn forward(State(state): State<ApiState>, request: Request) -> Result<Resp
             _ => ApiError::refused(detail),
         }
     };
+
     let tunnels = state.member()?.tasks.context().services.tunnels();
     let tunnel = open(&tunnels, member, &route).await.map_err(problem)?;
     let lost = |error| {
@@ -136,6 +138,7 @@ async fn exchange(
         head = lease.guard(|| true, read_message(&mut reader, ApiRoute::LANE)) => head?,
         never = upload => never,
     };
+
     let chunks = stream::try_unfold((reader, lease), |(mut reader, lease)| async move {
         let chunk = lease.guard(|| true, read_chunk(&mut reader)).await?;
         io::Result::Ok(chunk.map(|chunk| (chunk, (reader, lease))))
@@ -180,6 +183,7 @@ async fn answer(
     let (Tunnel { stream, lease }, head) = pending.decide(admit(&state, member, &route)).await?;
     let (reader, mut writer) = split(stream);
     let request = head.map(|()| route.content.receive(reader));
+
     let respond = async move {
         let called = TowerToHyperService::new(app).call(request);
         let (parts, content) = called.await.map_err(io::Error::other)?.into_parts();
@@ -188,6 +192,7 @@ async fn answer(
         body::send(content, &mut writer).await?;
         writer.shutdown().await
     };
+
     lease
         .guard(|| state.tokens().member(member).is_some(), respond)
         .await
@@ -207,6 +212,7 @@ fn admit(state: &ApiState, member: NodeId, route: &ApiRoute) -> Result<Request<(
             "another member can use only the routes of tasks, blobs and environments",
         ));
     }
+
     Request::builder()
         .method(route.method.as_str())
         .uri(route.target.as_str())

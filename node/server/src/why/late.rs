@@ -26,6 +26,7 @@ pub(super) async fn answer(
         Some(id) => member.arrival.report(id),
         None => member.arrival.last_ended_action(),
     };
+
     let begin = |event: EventId, target: TimeUs| {
         DiagnosisBuilder::new(Arrival, format!("event {event} at {}", target.to_ms()))
     };
@@ -50,6 +51,7 @@ pub(super) async fn answer(
             return Err(ApiError::not_found(missing));
         }
     };
+
     for alert in current_status(&state).alerts {
         if matches!(alert.kind, Down | Mesh | Frozen | Breaker | Clock) {
             why.note(alert.description(), None);
@@ -75,6 +77,7 @@ fn explain(why: &mut DiagnosisBuilder, event: &EventReport) {
             Some(&show),
         );
     }
+
     // Cap this count at the number of misses. An agent that became ready just after the target time
     // T may still have acted within 10 ms of T.
     let armed_late = event
@@ -89,6 +92,7 @@ fn explain(why: &mut DiagnosisBuilder, event: &EventReport) {
         late_by_class(event)
     );
     let absent = why_absent(event);
+
     let mut misses = [
         (
             event.transit.saturating_sub(event.no_answer),
@@ -119,10 +123,12 @@ fn explain(why: &mut DiagnosisBuilder, event: &EventReport) {
             None,
         ),
     ];
+
     misses.sort_by_key(|(agents, ..)| Reverse(*agents));
     for (agents, how, command) in misses.into_iter().filter(|(agents, ..)| *agents > 0) {
         why.cause(format!("{} {how}.", count(agents, "agent")), command);
     }
+
     let on_time = event.on_time;
     let mut all = count(event.selected, "agent");
     if event.emulated > 0 {
@@ -147,6 +153,7 @@ fn why_absent(event: &EventReport) -> String {
         .collect();
     let distinct: BTreeSet<String> = known.iter().map(|miss| miss.reason.to_string()).collect();
     let reasons = Vec::from_iter(distinct).join(", ");
+
     if known.is_empty() {
         "did not act".to_owned()
     } else if (known.len() as u64) < event.transit.saturating_sub(event.no_answer) {

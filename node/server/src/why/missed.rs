@@ -50,6 +50,7 @@ pub(super) async fn gather(member: &Member, named: Option<EventId>) -> Option<Pa
         .collect();
     sectors.sort_unstable();
     sectors.dedup();
+
     let last = member
         .mesh
         .sectors()
@@ -57,6 +58,7 @@ pub(super) async fn gather(member: &Member, named: Option<EventId>) -> Option<Pa
         .report(sectors, Window::Each(Granularity::Hour))
         .await
         .last_event;
+
     let unheard = last
         .filter(|row| heard.iter().all(|own| own.event != row.event))
         .map(Participation::Unheard);
@@ -76,6 +78,7 @@ pub(super) fn explain(why: &mut DiagnosisBuilder, own: &Participation, now: Time
             Some("mesh30k node logs"),
         ),
     }
+
     let age = SpanMs(now.since_us(own.target()).unsigned_abs() / 1_000);
     let text = format!(
         "That event's target time T was {age} ago. If there was a later event, it never reached \
@@ -124,6 +127,7 @@ fn heard(
             why.cause(text, None);
         }
     }
+
     if missed > 0 {
         why.cause(
             format!(

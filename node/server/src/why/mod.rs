@@ -38,6 +38,7 @@ async fn native(State(state): State<ApiState>) -> Result<Json<Diagnosis>, ApiErr
         .native_findings()
         .await
         .map_err(|error| ApiError::internal(&error))?;
+
     let failing = state
         .member()?
         .attached
@@ -52,6 +53,7 @@ async fn native(State(state): State<ApiState>) -> Result<Json<Diagnosis>, ApiErr
         );
         finding.with_remedy("for the reason, run `mesh30k agent list`")
     });
+
     let crashes = state.member()?.serving.findings();
     let findings = tasks
         .machine()

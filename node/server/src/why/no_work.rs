@@ -66,12 +66,14 @@ pub(super) async fn answer(
             DiagnosisBuilder::from_alerts(FindingKind::Work, &status, blocks_readiness).build(),
         ));
     };
+
     let sectors = member.mesh.sectors().registry().own();
     member
         .mesh
         .refresh(|sector| sectors.contains(&sector))
         .await;
     let own = own_agents(member, which.agent.as_deref())?;
+
     let covers = |alert: &Finding| {
         alert
             .scope
@@ -80,11 +82,13 @@ pub(super) async fn answer(
     let mut why = DiagnosisBuilder::from_alerts(FindingKind::Work, &status, |alert| {
         blocks_readiness(alert) || covers(alert)
     });
+
     let offered = state
         .ledger()
         .reader()
         .read(|state| query::locked_for_work(state, ESCROWS_MAX));
     let offered = offered.map_err(|error| ApiError::internal(&error))?;
+
     let registry = member.mesh.registry();
     let now = member.mesh.now();
     let agents: Vec<_> = own
@@ -102,6 +106,7 @@ pub(super) async fn answer(
         Some(agent) => Some(rank(member, agent).await),
         None => None,
     };
+
     let conviction = match agents
         .iter()
         .find(|(_, state)| *state == Some(AgentState::Quarantined))
@@ -109,6 +114,7 @@ pub(super) async fn answer(
         Some((agent, _)) => conviction(member, *agent).await,
         None => None,
     };
+
     let offer = Some(member.tasks.resources().offer);
     let done = usize::try_from(member.tasks.hosted().runs).unwrap_or(usize::MAX);
     let lacks_relay = status.reachability == Reachability::Outbound;
@@ -142,6 +148,7 @@ fn own_agents(member: &Member, named: Option<&str>) -> Result<Vec<AgentRecord>, 
             agent.id.to_string() == named || name_of(agent).as_deref() == Some(named)
         })
     };
+
     let mut own: Vec<AgentRecord> = roster
         .hosted_by(member.mesh.me())
         .filter(is_meant)
@@ -152,6 +159,7 @@ fn own_agents(member: &Member, named: Option<&str>) -> Result<Vec<AgentRecord>, 
             "this node hosts no such agent; see `mesh30k agent list`, or query the agent's host",
         ));
     }
+
     let registry = member.mesh.registry();
     let now = member.mesh.now();
     let is_quarantined =
@@ -197,12 +205,14 @@ async fn rank(member: &Member, agent: Arc<Record>) -> Rank {
         query,
         ..Search::default()
     };
+
     let registry = member
         .mesh
         .search(&search, &mut Breadth::Narrow, |_| true)
         .await;
     let mut competitors = search.matches(&registry, member.mesh.now());
     competitors.retain(|competitor| competitor.agent != agent.agent);
+
     let quicker = competitors
         .iter()
         .filter(|competitor| competitor.z_us < agent.z_us)
@@ -230,6 +240,7 @@ fn explain(why: &mut DiagnosisBuilder, facts: &Facts) {
             Some("mesh30k agent attach --help"),
         );
     }
+
     if facts.lacks_relay {
         why.cause_with_remedy(
             "This node is behind NAT and has no relay, so other nodes behind NAT cannot send it \
@@ -239,6 +250,7 @@ fn explain(why: &mut DiagnosisBuilder, facts: &Facts) {
             Some("mesh30k doctor"),
         );
     }
+
     unfit(why, &facts.agents);
     if let Some(row) = &facts.conviction {
         let conflict = &row.case.conflict;
@@ -250,6 +262,7 @@ fn explain(why: &mut DiagnosisBuilder, facts: &Facts) {
         );
         why.cause(text, Some(&format!("mesh30k mesh conflict show {id}")));
     }
+
     if facts.done > 0 {
         why.note(
             format!(
@@ -259,6 +272,7 @@ fn explain(why: &mut DiagnosisBuilder, facts: &Facts) {
             None,
         );
     }
+
     let has_demand = demand(why, facts);
     let Some(Rank {
         agent,
@@ -269,6 +283,7 @@ fn explain(why: &mut DiagnosisBuilder, facts: &Facts) {
     else {
         return;
     };
+
     let undercutting = if *cheaper == 0 {
         String::new()
     } else {
@@ -284,6 +299,7 @@ fn explain(why: &mut DiagnosisBuilder, facts: &Facts) {
         agent.agent,
         SpanMs(agent.z_us.div_ceil(1_000)),
     );
+
     if has_demand && quicker + cheaper > 0 && (facts.done == 0 || facts.agents.len() == 1) {
         why.cause(
             format!("Other agents are likely to be chosen first. {text}"),
@@ -292,6 +308,7 @@ fn explain(why: &mut DiagnosisBuilder, facts: &Facts) {
     } else {
         why.note(text, None);
     }
+
     if facts.agents.len() > 1 {
         let text = format!(
             "That agent is the fastest of the {} agents on this node, so the others may rank \
@@ -340,6 +357,7 @@ fn backs_off(
 ) {
     let slots = count((*slots).into(), "slot");
     let command = Some("mesh30k node resources");
+
     match state {
         OfferState::Available => why.note(
             format!("This node offers {slots} for other nodes' jobs."),
@@ -389,6 +407,7 @@ fn unfit(why: &mut DiagnosisBuilder, agents: &[(AgentId, Option<AgentState>)]) {
             None,
         ),
     ];
+
     for (state, words, command) in states {
         let mut alike = agents.iter().filter(|agent| agent.1 == state);
         let Some((first, _)) = alike.next() else {

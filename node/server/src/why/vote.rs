@@ -40,6 +40,7 @@ pub(super) async fn answer(
     let row = gov::detail(&state, whose.proposal, vec![whose.account])
         .await?
         .row;
+
     let has_voted = row
         .voters
         .iter()
@@ -109,6 +110,7 @@ fn own_vote(why: &mut DiagnosisBuilder, row: &ProposalRow, voter: &VoterRow) {
         .power
         .map(|power| format!(", with {}", row.format_power(power)))
         .unwrap_or_default();
+
     match (voter.choice, voter.delegate, voter.power) {
         (Some(choice), None, _) => {
             why.note(format!("The vote was counted: {choice}{power}."), None)
@@ -171,6 +173,7 @@ fn standing(why: &mut DiagnosisBuilder, row: &ProposalRow) {
         .as_ref()
         .map(|reason| format!(": {reason}"))
         .unwrap_or_default();
+
     why.note(
         format!(
             "Proposal {proposal} is {status}{reason}. Yes: {yes}, no: {no}, abstain: {abstain}, of \
@@ -178,6 +181,7 @@ fn standing(why: &mut DiagnosisBuilder, row: &ProposalRow) {
         ),
         Some(&format!("mesh30k gov show {proposal}")),
     );
+
     if *status == ProposalStatus::Active {
         let early = if row.has_equal_votes {
             " Voting ends earlier once the result is certain."

@@ -64,6 +64,7 @@ pub(super) async fn report(
         );
         return Err(ApiError::bad_request(detail));
     }
+
     // Programs read the system clock.
     let ahead_us = system_ahead_us();
     for report in &mut reports {
@@ -71,6 +72,7 @@ pub(super) async fn report(
             .started_us
             .map(|started_us| started_us.saturating_sub(ahead_us));
     }
+
     state
         .member()?
         .arrival

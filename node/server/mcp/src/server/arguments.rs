@@ -31,6 +31,7 @@ fn object(fields: JsonObject, schema: &Value, prefix: &str) -> Result<Value, Too
         if is_omitted {
             continue;
         }
+
         // Deserialisation refuses an unknown name, and lists the known ones.
         let value = if property.is_null() {
             value
@@ -50,6 +51,7 @@ fn convert(value: Value, schema: &Value, name: &str) -> Result<Value, ToolError>
             value.to_string()
         ))
     };
+
     match (wanted, decoded(value, wanted)) {
         ("string", value @ Value::String(_)) | ("boolean", value @ Value::Bool(_)) => Ok(value),
         ("number", value @ Value::Number(_)) => Ok(value),
@@ -64,6 +66,7 @@ fn convert(value: Value, schema: &Value, name: &str) -> Result<Value, ToolError>
             let max = integer(&schema["maximum"]);
             let min = min.unwrap_or(i64::MIN.into());
             let max = max.unwrap_or(u64::MAX.into());
+
             let number = integer(&value).filter(|number| (min..=max).contains(number));
             let number = number.and_then(serde_json::Number::from_i128);
             number
@@ -78,6 +81,7 @@ fn convert(value: Value, schema: &Value, name: &str) -> Result<Value, ToolError>
                     encoded.map(|text| count_values(text.as_bytes())).sum();
                 values.and_then(check_values).map_err(ToolError::new)?;
             }
+
             let item = |(index, item)| convert(item, &schema["items"], &format!("{name}[{index}]"));
             items.into_iter().enumerate().map(item).collect()
         }

@@ -84,6 +84,8 @@ impl Tool for Freeze {
 
     async fn call(self, _: Context) -> Result<Value, ToolError> {
         let scope = self.scope.parse::<Scope>().map_err(ToolError::new)?;
+
+        // The reason goes into a shell command, so it must not be able to end its quotes.
         let reason = self.reason;
         let is_plain = reason
             .chars()
@@ -95,6 +97,7 @@ impl Tool for Freeze {
             );
             return Err(ToolError::new(rule));
         }
+
         Ok(user_command(&format!(
             "freeze --scope {scope} --reason='{reason}' --key KEY"
         )))

@@ -55,8 +55,10 @@ impl Directories {
                 "this server may not use local files; put the content in the call, or {hint}"
             ))
         };
+
         let first = self.allowed.first().ok_or_else(none)?;
         let real = resolve(&first.join(path));
+
         // The innermost root, so that the user can allow a hidden directory inside another allowed
         // one.
         let roots = self
@@ -76,17 +78,8 @@ impl Directories {
                 allowed.join(", ")
             )));
         };
-        let is_secret = self
-            .secret
-            .iter()
-            .any(|secret| real.starts_with(resolve(secret)))
-            || real
-                .ancestors()
-                .any(|directory| NODE_FILES.iter().any(|file| directory.join(file).exists()))
-            || SECRET_EXTENSIONS
-                .iter()
-                .any(|extension| real.extension() == Some(extension.as_ref()));
-        if is_secret {
+
+        if self.is_secret(&real) {
             return Err(refuse(
                 "keys, tokens and a node's data directory are never allowed",
             ));
@@ -97,7 +90,21 @@ impl Directories {
                  directory",
             ));
         }
+
         Ok(Confined { root, below })
+    }
+
+    /// Returns whether a resolved path may hold keys or tokens.
+    fn is_secret(&self, real: &Path) -> bool {
+        self.secret
+            .iter()
+            .any(|secret| real.starts_with(resolve(secret)))
+            || real
+                .ancestors()
+                .any(|directory| NODE_FILES.iter().any(|file| directory.join(file).exists()))
+            || SECRET_EXTENSIONS
+                .iter()
+                .any(|extension| real.extension() == Some(extension.as_ref()))
     }
 
     /// Like [`Self::confine`], for a directory that may not exist yet.

@@ -34,6 +34,7 @@ pub(crate) async fn serve_http(
             format!("the message is incomplete, or exceeds the limit of {MESSAGE_BYTES_MAX} bytes");
         return (StatusCode::PAYLOAD_TOO_LARGE, reason).into_response();
     };
+
     let message = match transport::parse(&bytes) {
         Ok(message) => message,
         // Any JSON fits a `Value`, so only the limit and the reserved key cause a data error.
@@ -48,6 +49,7 @@ pub(crate) async fn serve_http(
     } else {
         Body::from(message.to_string())
     };
+
     if message["method"] == "notifications/cancelled"
         && let Some(key) = call_key(&head.headers, &message["params"]["requestId"])
     {
@@ -64,12 +66,14 @@ pub(crate) async fn serve_http(
     let config = config
         .disable_allowed_hosts()
         .with_max_request_body_bytes(MESSAGE_BYTES_MAX);
+
     let server = Server { node, calls, key };
     let sessions = Arc::new(NeverSessionManager::default());
     let service = StreamableHttpService::new(move || Ok(server.clone()), sessions, config);
     let mut response = Box::pin(service.handle(Request::from_parts(head, body)))
         .await
         .into_response();
+
     if is_first && let Some(session) = new_session() {
         response.headers_mut().insert(SESSION_HEADER, session);
     }

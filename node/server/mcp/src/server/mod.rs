@@ -146,6 +146,7 @@ impl ServerHandler for Server {
             .find(|tool| tool.name == request.name)
             .ok_or_else(unknown)?;
         let arguments = request.arguments.unwrap_or_default();
+
         // Return failures as tool results, because the model never sees protocol errors.
         let result = match self.call(tool, arguments, context).await {
             Ok(answer) => CallToolResult::structured(answer),
@@ -168,6 +169,7 @@ pub fn serve_stdio(machine: impl Machine + 'static) -> io::Result<()> {
         calls: Arc::clone(&calls),
         key: None,
     };
+
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_all()
         .build()?;
@@ -180,6 +182,7 @@ pub fn serve_stdio(machine: impl Machine + 'static) -> io::Result<()> {
         let _ = tokio::time::timeout(EXIT_WAIT, calls.ended()).await;
         served
     });
+
     // The client has disconnected, so do not wait for abandoned requests to the node.
     runtime.shutdown_background();
     served

@@ -48,9 +48,11 @@ impl Tool for Actions {
             .take(SHOWN_MAX)
             .map(|it| describe(it, self.prefix.is_some()))
             .collect();
+
         if self.prefix.is_some() {
             return Ok(json!({ "actions": actions, "found": found.count() }));
         }
+
         let [agents, models] = [&catalog.agents, &catalog.models].map(|names| {
             names
                 .as_ref()
@@ -72,6 +74,7 @@ fn describe(action: &Action, is_detailed: bool) -> Value {
         )
     };
     let parameters = Vec::from_iter(action.parameters.iter().map(parameter)).join(", ");
+
     let call = format!("{}({parameters}) -> {}", action.name, action.result);
     let mut shown = json!({ "call": call, "summary": action.summary, "hazard": action.hazard });
     if is_detailed {

@@ -57,6 +57,7 @@ impl Tool for Find {
             found,
             descriptions_unavailable,
         } = node.call(routes::SEARCH_AGENTS.query(&search)).await?;
+
         let shown = agents.into_iter().map(
             |DescribedRow {
                  listed,
@@ -80,6 +81,7 @@ impl Tool for Find {
             },
         );
         let agents: Value = shown.collect();
+
         Ok(
             json!({ "agents": agents, "found": found, "descriptions_unavailable": descriptions_unavailable }),
         )

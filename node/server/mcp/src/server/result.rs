@@ -37,6 +37,7 @@ pub(super) async fn of(
         }) => (program, bill),
         state => return Ok(json!(CallRow { id, state })),
     };
+
     let shown = spawn_blocking("gateway", move || {
         let output = Output::decode(id, *program)?;
         let saved = out
@@ -71,6 +72,7 @@ impl Output {
             .into_iter()
             .map(|(name, content)| Ok((name, bytes(content)?)));
         let files = files.collect::<Result<_, ToolError>>()?;
+
         Ok(Self {
             id,
             exit_code,
@@ -88,6 +90,7 @@ impl Output {
             .iter()
             .filter(|(_, bytes)| text(bytes, SHOWN_BYTES_MAX).is_none());
         let streams = streams.map(|(name, bytes)| (self.stream_file(name), bytes));
+
         let mut projects = ProjectCheck::new(&directory, None);
         let mut failures = Vec::new();
         for (name, bytes) in self
@@ -113,6 +116,7 @@ impl Output {
                 });
             failures.extend(saved.err());
         }
+
         let Some(first) = failures.first() else {
             return Ok(directory.to_string_lossy().into_owned());
         };
@@ -143,6 +147,7 @@ impl Output {
                 ));
             }
         }
+
         let mut room = if saved.is_some() { 0 } else { SHOWN_BYTES_MAX };
         let file = |(name, bytes): &(String, Vec<u8>)| match text(bytes, room) {
             Some(text) => {
@@ -152,6 +157,7 @@ impl Output {
             None => json!({ "name": name, "bytes": bytes.len() }),
         };
         shown["files"] = self.files.iter().take(FILES_SHOWN).map(file).collect();
+
         let mut renamed = PathSample::default();
         for (name, _) in &self.files {
             let safe = safe_path(name, "");
@@ -171,6 +177,7 @@ impl Output {
                 self.files.len()
             ));
         }
+
         if saved.is_none() && !(notes.is_empty() && self.files.is_empty()) {
             notes.push(if can_save {
                 "Nothing is saved. To save the complete output, call `save` with this `id`."
@@ -182,6 +189,7 @@ impl Output {
                 )
             });
         }
+
         let note = (!notes.is_empty()).then(|| notes.join(" "));
         for (name, value) in [("error", self.error), ("saved_in", saved), ("note", note)] {
             if let Some(value) = value {

@@ -89,6 +89,8 @@ impl Tool for Run {
         let mut request = spawn_blocking("gateway", move || self.request(node))
             .await
             .map_err(ToolError::new)??;
+
+        // A plain name with text input may mean an agent instead of a command.
         if let Some((address, input)) = request.program.as_ref().and_then(as_agent_call)
             && out.is_none()
             && let Some(agent) = find_agent(&context.node, address).await?
@@ -100,6 +102,7 @@ impl Tool for Run {
                 ..CallRequest::default()
             };
         }
+
         result::of(context.complete(request).await?, context.node, out).await
     }
 }
@@ -116,6 +119,7 @@ impl Run {
         if let Some(out) = &self.out {
             input.directories.confine_directory(out.as_ref())?;
         }
+
         let module = match (self.program.as_deref(), self.module_base64) {
             (Some(name), None) => input.module(name)?,
             (None, Some(encoded)) => Some(Content::Base64(encoded)),
@@ -125,11 +129,13 @@ impl Run {
                 ));
             }
         };
+
         let stdin = match (self.stdin, self.stdin_path) {
             (text, None) => Content::Text(text.unwrap_or_default()),
             (None, Some(path)) => input.read(path.as_ref())?,
             _ => return Err(ToolError::new("give only one of `stdin` and `stdin_path`")),
         };
+
         for path in &self.paths {
             input.add_tree(path.as_ref())?;
         }
@@ -139,17 +145,12 @@ impl Run {
                 Content::Text(text),
             )?;
         }
-        let variable = |text: &String| {
-            let pair = text
-                .split_once('=')
-                .map(|(name, value)| (name.to_owned(), value.to_owned()));
-            pair.ok_or_else(|| {
-                ToolError::new(format!(
-                    "`{text:.80}` in `env` must have the form NAME=VALUE"
-                ))
-            })
-        };
-        let env = self.env.iter().map(variable).collect::<Result<_, _>>()?;
+
+        let env = self
+            .env
+            .iter()
+            .map(|text| parse_variable(text))
+            .collect::<Result<_, _>>()?;
         let name = match self.program.as_deref() {
             Some(command) if module.is_none() => command,
             // The directory is left out, because the host sees the arguments.
@@ -158,6 +159,7 @@ impl Run {
                 .unwrap_or("program"),
         };
         let args = [name.to_owned()].into_iter().chain(self.args).collect();
+
         let program = CallProgram {
             module,
             args,
@@ -171,6 +173,15 @@ impl Run {
             ..CallRequest::default()
         })
     }
+}
+
+fn parse_variable(text: &str) -> Result<(String, String), ToolError> {
+    let (name, value) = text.split_once('=').ok_or_else(|| {
+        ToolError::new(format!(
+            "`{text:.80}` in `env` must have the form NAME=VALUE"
+        ))
+    })?;
+    Ok((name.to_owned(), value.to_owned()))
 }
 
 /// Returns the name and the input of a command that could mean an agent, which takes only text on
@@ -208,6 +219,7 @@ async fn find_agent(
     if address.owner.is_some() {
         return Ok(Some(address));
     }
+
     let search = FindParams {
         name: Some(address.name.to_string()),
         n: Some(FOUND_MAX),
@@ -218,6 +230,7 @@ async fn find_agent(
     if agents.is_empty() {
         return Ok(None);
     }
+
     let status: Status = node.call(routes::STATUS).await?;
     let own = agents.iter().find(|row| Some(row.host) == status.node);
     Ok(own.map(|row| AgentAddress {
@@ -252,6 +265,7 @@ impl Input {
                 programs::built_in(program).ok_or_else(unknown)?.1.to_vec(),
             )));
         }
+
         let header = self
             .directories
             .confine(program.as_ref())
@@ -266,6 +280,7 @@ impl Input {
         if !programs::is_path(program) {
             return Ok(None);
         }
+
         let advice = "to run a command, give its name without a directory, and to run a script, \
             give its interpreter";
         match self.read(program.as_ref()) {
@@ -308,6 +323,7 @@ impl Input {
                     format!("a call may have at most {LOCAL_PATHS_MAX} files; name fewer"),
                 ));
             }
+
             let confined = self.directories.confine(&local)?;
             if confined.path().is_dir() {
                 let names = confined

@@ -122,12 +122,14 @@ impl Transport<RoleServer> for Stdio {
                 self.reply = None;
                 written.ok()?.ok()?;
             }
+
             let line = self.read_line().await?;
             if line.len() > MESSAGE_BYTES_MAX {
                 let reason = format!("the message exceeds the limit of {MESSAGE_BYTES_MAX} bytes");
                 self.refuse(ErrorData::invalid_request(reason, None), None);
                 continue;
             }
+
             match parse(&line).map(|json| (ClientJsonRpcMessage::deserialize(&json), json)) {
                 Ok((Ok(message), _)) => return Some(message),
                 // JSON-RPC forbids a reply to a notification.
