@@ -1,4 +1,8 @@
 //! Finality tracking for validators: votes on executed blocks and finalises them on a quorum.
+//!
+//! [`ChainTracker`] is sans-IO. Its inputs are executed blocks, votes and certificates, and it
+//! returns [`ChainAction`]s: sign a vote, finalise a block, request votes, report evidence or halt.
+//! Blocks become final in height order, and only if the certificate matches the local result.
 
 mod action;
 mod admission;

@@ -1,4 +1,9 @@
 //! The validator's event loop: executes the finality tracker's actions and proposes blocks.
+//!
+//! Raft executes committed blocks on its own task, and then wakes this loop. The loop agrees with
+//! the other validators on each block, signs and broadcasts a vote, collects the others' votes, and
+//! publishes the block once it is final. On the leader, it also proposes the next block. The
+//! decisions are made in `mesh30k-chain-core`, and this file does the I/O.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -83,8 +88,8 @@ impl ValidatorDriver {
         supervise::spawn_critical("watchdog", watch);
 
         loop {
-            // Take in the peers' votes and stances, and act on them. Notices queue up while a vote is
-            // written to disk.
+            // Take in the peers' votes and stances, and act on them. Notices queue up while a vote
+            // is written to disk.
             for inbound in std::iter::from_fn(|| votes.try_recv()).take(NOTICES_PER_TURN_MAX) {
                 self.on_notice(inbound);
             }
@@ -146,8 +151,8 @@ impl ValidatorDriver {
             && reader.block_age_ms() < IDLE_BLOCK_OVERDUE_MS
     }
 
-    /// A disk can fill up between two checks of its free space, and those checks do not see a
-    /// quota.
+    /// Returns whether to retry a sign log that has failed. A disk can fill up between two checks
+    /// of its free space, and those checks do not see a quota.
     fn should_reopen_sign_log(&mut self) -> bool {
         let at = clock::monotonic();
         if self.validator.has_write_failed() && self.sign_log_failed_at.is_none() {
@@ -159,6 +164,7 @@ impl ValidatorDriver {
         is_due && !self.ledger.disk().is_read_only()
     }
 
+    /// Passes a message from another validator to the core.
     fn on_notice(&self, mut inbound: Inbound) {
         let Some(notice) = mesh30k_runtime::inbound::decode::<ValidatorNotice>(&mut inbound) else {
             return;
@@ -208,6 +214,7 @@ impl ValidatorDriver {
         }
     }
 
+    /// Does the I/O that an executed action has asked for.
     fn perform(&mut self, effect: Effect) {
         match effect {
             Effect::SendVote(signed) => {
@@ -263,6 +270,7 @@ impl ValidatorDriver {
         can_vote && self.voted_height < height && height == core.tracker.tip().height
     }
 
+    /// Records who has signed a certificate, to count the validators that miss votes.
     fn track_votes(&self, certificate: &Certificate) {
         let Some(side) = self.ledger.role().validator() else {
             return;
@@ -278,6 +286,7 @@ impl ValidatorDriver {
         for signed in &certificate.signatures {
             call.on_vote(signed.node);
         }
+
         self.ledger
             .metrics()
             .conduct
@@ -298,6 +307,7 @@ impl ValidatorDriver {
         }
     }
 
+    /// Requests the votes or the certificate for `height` from one peer, because some may be lost.
     fn ask_for_votes(&self, height: Height, attempt: u32) {
         let Some((from, peer)) = self.peers.to_ask(attempt as usize) else {
             return;
@@ -360,6 +370,7 @@ impl ValidatorDriver {
         });
     }
 
+    /// Returns how long the loop may sleep if nothing arrives.
     fn pause(&self, propose_at: Option<TimeMs>) -> Duration {
         let until = self
             .shared

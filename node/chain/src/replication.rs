@@ -1,4 +1,6 @@
 //! The write side of the ledger, which only the validator and observer loops use.
+//!
+//! [`Replication::publish`] is the last step of every block, after the store has committed it.
 
 use std::sync::Arc;
 

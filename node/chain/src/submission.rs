@@ -1,5 +1,10 @@
 //! Transaction propagation: forwards local transactions to the validators and receives those of
 //! peers.
+//!
+//! Transactions are not gossiped. [`forward`] takes new ones from the [`Outbox`] and sends them to
+//! the leader, or to a hub if this node is ordinary. Nothing is acknowledged: a transaction that is
+//! still in the mempool after [`OVERDUE_MS`] is sent again, to more peers. [`receive`] is the other
+//! end, and puts them in the receiver's mempool.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -126,13 +131,14 @@ impl DirectSubmission {
             self.last_leader = leader;
         }
 
-        // If this node is the leader, nothing needs to be sent.
+        // `send_as` skips this node, so a leader sends nothing.
         let to = match leader {
             Some(leader) if !self.rebroadcasts.is_backing_off(tip) => vec![leader],
             _ => all_validators(),
         };
         send_as(TxMessage::Submit, ledger.control(), &to, fresh);
 
+        // Followers get the overdue transactions too, so they can tell if the leader censors them.
         if is_resend && self.rebroadcasts.is_due(now, tip) {
             let since = TimeMs(clock::wall_ms().saturating_sub(OVERDUE_MS));
             let mut overdue = ledger
@@ -169,6 +175,7 @@ pub(super) fn send_as(
         .copied()
         .filter(|peer| *peer != control.local_peer_id())
         .collect();
+
     while !others.is_empty() && !waiting.is_empty() {
         let body = Bytes::from(encode(&message(next_batch(&mut waiting))));
         for peer in &others {
@@ -224,18 +231,7 @@ pub(crate) async fn receive(mut inbox: Inbox, ledger: LedgerHandle, sponsoring: 
             }
         };
 
-        // Only relayed transactions are forwarded, and only when they enter the mempool, so they
-        // cannot loop.
-        let sender = ledger.reader().roster().node_of(&inbound.peer);
-        let is_validator =
-            sender.is_some_and(|node| ledger.reader().shared_roster().validators().contains(&node));
-        let may_relay = sender.is_some() && !ledger.reader().shared_roster().hubs().is_ordinary();
-        let origin = match &message {
-            TxMessage::Relay(_) if may_relay => Origin::Relayed,
-            _ if is_validator => Origin::Validator,
-            _ => Origin::Peer,
-        };
-
+        let is_relay = matches!(message, TxMessage::Relay(_));
         match message {
             TxMessage::Submit(batch) | TxMessage::Relay(batch)
                 if batch.len() > BATCH_TRANSACTIONS_MAX =>
@@ -248,6 +244,7 @@ pub(crate) async fn receive(mut inbox: Inbox, ledger: LedgerHandle, sponsoring: 
                 inbound.blame();
             }
             TxMessage::Submit(batch) | TxMessage::Relay(batch) => {
+                let origin = origin_of(&ledger, &inbound.peer, is_relay);
                 let answers =
                     tokio::task::block_in_place(|| ledger.transactions().submit_all(batch, origin));
                 if answers
@@ -266,5 +263,19 @@ pub(crate) async fn receive(mut inbox: Inbox, ledger: LedgerHandle, sponsoring: 
                 sponsoring.ask(inbound.peer, request, reply, pass);
             }
         }
+    }
+}
+
+/// Classifies the transactions that `peer` has sent. `is_relay` says that it asks this node to
+/// forward them.
+///
+/// Only relayed transactions are forwarded, and only when they enter the mempool, so they cannot
+/// loop.
+fn origin_of(ledger: &LedgerHandle, peer: &PeerId, is_relay: bool) -> Origin {
+    let roster = ledger.reader().shared_roster();
+    match ledger.reader().roster().node_of(peer) {
+        Some(_) if is_relay && !roster.hubs().is_ordinary() => Origin::Relayed,
+        Some(node) if roster.validators().contains(&node) => Origin::Validator,
+        _ => Origin::Peer,
     }
 }

@@ -1,5 +1,8 @@
 //! Ingress queue for client transactions. It combines concurrent submissions, so that their
 //! signatures are verified in batches.
+//!
+//! The HTTP handlers call [`Transactions::admit`](crate::Transactions::admit), which waits here.
+//! One task passes each combined batch to `transactions/intake.rs`.
 
 use mesh30k_ledger::transaction::SignedTransaction;
 use mesh30k_ledger::types::TxId;
@@ -56,21 +59,10 @@ pub(crate) async fn run(mut requests: mpsc::Receiver<Request>, ledger: LedgerHan
             batch.extend(next.batch);
         }
 
-        let is_large = batch.len() >= LARGE_BATCH;
-        let submit = || {
-            let senders: Vec<_> = batch.iter().map(|signed| signed.tx.account).collect();
-            let answers = ledger.transactions().submit_all(batch, Origin::Here);
-            let accepted = senders
-                .into_iter()
-                .zip(&answers)
-                .filter(|(_, answer)| answer.is_ok());
-            keep_history_of(&ledger, &accepted.map(|(sender, _)| sender).collect());
-            answers
-        };
-        let mut answers = if is_large {
-            tokio::task::block_in_place(submit)
+        let mut answers = if batch.len() >= LARGE_BATCH {
+            tokio::task::block_in_place(|| submit(&ledger, batch))
         } else {
-            submit()
+            submit(&ledger, batch)
         };
 
         // Iterate in reverse, so that each request's results can be split off the end of `answers`.
@@ -79,4 +71,17 @@ pub(crate) async fn run(mut requests: mpsc::Receiver<Request>, ledger: LedgerHan
             let _ = reply.send(answers.split_off(at.min(answers.len())));
         }
     }
+}
+
+/// Submits a batch, and keeps the history of each sender that has a transaction accepted.
+fn submit(ledger: &LedgerHandle, batch: Vec<SignedTransaction>) -> Answers {
+    let senders: Vec<_> = batch.iter().map(|signed| signed.tx.account).collect();
+    let answers = ledger.transactions().submit_all(batch, Origin::Here);
+
+    let accepted = senders
+        .into_iter()
+        .zip(&answers)
+        .filter(|(_, answer)| answer.is_ok());
+    keep_history_of(ledger, &accepted.map(|(sender, _)| sender).collect());
+    answers
 }

@@ -1,4 +1,10 @@
 //! Transactions on this node, from admission to the mempool until they are final.
+//!
+//! 1. `intake.rs` validates a transaction, inserts it into the mempool and puts it in the outbox.
+//! 2. `submission.rs` empties the outbox, and resends from the mempool what is overdue.
+//! 3. The validators order, execute and certify a block with it (`driver.rs`).
+//! 4. When this node has stored that block, `replication.rs` calls [`Transactions::on_final`].
+//! 5. That removes the transaction from the mempool, and wakes the callers in `waiting.rs`.
 
 mod intake;
 mod waiting;
@@ -55,9 +61,12 @@ struct Inner {
     metrics: Metrics,
     signatures: Arc<SignatureCache>,
     pool: Mutex<Mempool>,
+    /// The limits on what each plain member of a private mesh may submit.
     member_rates: Mutex<MemberRates>,
+    /// Wakes the validator's event loop.
     pool_changed: Notify,
     outbox: Outbox,
+    /// Wakes the task that forwards transactions.
     outbox_filled: Notify,
     recent: RecentFinals,
 }

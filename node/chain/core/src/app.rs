@@ -1,4 +1,9 @@
 //! Raft state machine adapter: applies the entries of the global Raft group to the ledger.
+//!
+//! Each entry is one encoded block. Raft asks [`SharedCore::admits`] before it appends an entry to
+//! the log, and calls [`SharedCore::apply`] once the entry is committed. That executes the block on
+//! top of the last executed one, and hands the result to [`Core`]. A committed block is not final
+//! yet, and an invalid one is a no-op.
 
 use std::io;
 use std::sync::Arc;
@@ -7,7 +12,6 @@ use borsh::BorshDeserialize as _;
 use mesh30k_consensus::app::{
     AppSnapshot, Application, CapacityCheck, EntryPolicy, LogPosition, RestoreRefused,
 };
-use mesh30k_consensus::storage::StoreError;
 use mesh30k_ledger::block::{Block, MAX_BLOCK_BYTES};
 use mesh30k_ledger::codec::{decode, encode};
 use mesh30k_ledger::execute::execute_with;
@@ -98,7 +102,6 @@ impl SharedCore {
     pub fn agree(self: &Arc<Self>) -> Result<Vec<AgreementMessage>, StorageFailed> {
         let now = self.now();
         let mut core = self.core();
-        let failed = |error: StoreError| StorageFailed(error.to_string());
         let shared = Arc::downgrade(self);
         let wake = move || {
             if let Some(shared) = shared.upgrade() {
@@ -106,14 +109,14 @@ impl SharedCore {
             }
         };
 
-        let mut messages = core.agree(now, &wake).map_err(failed)?;
+        let mut messages = core.agree(now, &wake)?;
 
         // The event loop must not wait for a block that is executing. It is woken afterwards.
         if let Some(decided) = core.replacement()
             && let Some(_turn) = self.executing.try_lock()
         {
             core.replace(now, decided, &wake)?;
-            messages.extend(core.agree(now, &wake).map_err(failed)?);
+            messages.extend(core.agree(now, &wake)?);
         }
         Ok(messages)
     }
@@ -175,6 +178,8 @@ impl SharedCore {
             let core = self.core();
             (core.state().clone(), Arc::clone(&core.signatures))
         };
+
+        // Other calls may use the core while the block executes.
         let executed = self.work(|| execute_with(&state, &block, signatures.as_ref()));
         self.core().settle(self.now(), position, block, executed)
     }
@@ -252,6 +257,7 @@ impl LedgerApp {
         Self { shared, store }
     }
 
+    /// Returns the log position of the last final block, and its encoded height and id.
     fn reference(&self) -> io::Result<Option<(LogPosition, Vec<u8>)>> {
         let Some(position) = self.store.final_position()? else {
             return Ok(None);
@@ -299,10 +305,7 @@ impl Application for LedgerApp {
     }
 
     fn durable_position(&self) -> Option<LogPosition> {
-        let position = self
-            .store
-            .final_position()
-            .map_err(|error| StorageFailed(error.to_string()));
+        let position = self.store.final_position().map_err(StorageFailed::from);
         position.unwrap_or_else(|error| {
             self.shared.storage_failed(&error);
             None
@@ -367,6 +370,7 @@ impl Application for LedgerApp {
             let reason = "the epoch of this Raft group has ended".to_owned();
             return Err(RestoreRefused { position, reason });
         }
+
         // The state already includes the snapshot's block, so resume the log after the snapshot.
         self.store
             .advance_position(position)

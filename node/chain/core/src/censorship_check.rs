@@ -191,7 +191,7 @@ impl<F: SignFile> Validator<F> {
             );
         }
 
-        suspend_jailed(group, &state).map_err(|error| StorageFailed(error.to_string()))?;
+        suspend_jailed(group, &state)?;
         check.steps_down |= !was_suspended && group.is_suspended(self.me.0);
         Ok(Some(check))
     }
@@ -359,16 +359,14 @@ fn overdue(
     pool: &Mutex<Mempool>,
     signatures: &SignatureCache,
 ) -> Result<Vec<SignedTransaction>, StorageFailed> {
-    let failed = |error: StateError| StorageFailed(error.to_string());
     let since = TimeMs(now.0.saturating_sub(WAITING_MS));
-    let waiting = with_next_nonces(state, |next_nonce| {
+    let mut waiting = with_next_nonces(state, |next_nonce| {
         pool.lock().next_overdue(since, WATCHED_MAX, next_nonce)
-    });
-    let mut waiting = waiting.map_err(failed)?;
+    })?;
 
     // Skip transactions that a leader with a fast clock may consider expired.
     waiting.retain(|signed| signed.tx.valid_until >= now.plus_ms(MAX_ORDER_AHEAD_MS));
-    let selection = select(state, now, waiting, signatures).map_err(failed)?;
+    let selection = select(state, now, waiting, signatures)?;
     Ok(selection.included)
 }
 

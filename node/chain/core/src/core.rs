@@ -1,5 +1,13 @@
 //! Validator core: keeps executed blocks in memory, on top of the final state, until they become
 //! final.
+//!
+//! A block passes through three steps here:
+//!
+//! 1. [`Core::settle`] adds its changes to the overlay, and tells the [`ChainTracker`].
+//! 2. The tracker queues a vote. The event loop takes it from [`Core::next_action`], and passes the
+//!    other validators' votes in through [`Core::push`].
+//! 3. When the votes form a certificate, [`Core::finalize`] moves the block from the overlay to the
+//!    store.
 
 mod agreements;
 mod fsync;
@@ -13,6 +21,7 @@ use mesh30k_consensus::finality::halt::HaltContext;
 use mesh30k_consensus::finality::{
     ChainAction, ChainError, ChainTracker, Decision, HaltReport, Mistake, Proposer, ProposerView,
 };
+use mesh30k_consensus::storage::StoreError;
 use mesh30k_ledger::block::{Block, MAX_BLOCK_BYTES, MAX_BLOCK_WEIGHT, MAX_TRANSACTIONS};
 use mesh30k_ledger::execute::{BlockError, Execution};
 use mesh30k_ledger::features::upgrades::NEWEST_VERSION;
@@ -20,7 +29,7 @@ use mesh30k_ledger::features::validators::ends_epoch;
 use mesh30k_ledger::finality::{Certificate, SignedHeader};
 use mesh30k_ledger::invariants::InvariantViolation;
 use mesh30k_ledger::query;
-use mesh30k_ledger::state::Overlay;
+use mesh30k_ledger::state::{Overlay, StateError};
 use mesh30k_ledger::transaction::{MAX_TRANSACTION_BYTES, MAX_TRANSACTION_WEIGHT};
 use mesh30k_ledger::types::{Height, NetworkKind, NodeId, TimeMs, TxId};
 
@@ -42,6 +51,7 @@ struct Executed {
     position: Option<LogPosition>,
 }
 
+/// The results of a block's execution, which are stored with it once it is final.
 struct StoredParts {
     outcomes: Vec<mesh30k_ledger::outcome::Outcome>,
     due: Vec<mesh30k_ledger::outcome::DueEvent>,
@@ -82,6 +92,18 @@ pub(crate) struct Timing {
 #[error("ledger storage failed: {0}")]
 pub struct StorageFailed(pub String);
 
+impl From<StateError> for StorageFailed {
+    fn from(error: StateError) -> Self {
+        Self(error.to_string())
+    }
+}
+
+impl From<StoreError> for StorageFailed {
+    fn from(error: StoreError) -> Self {
+        Self(error.to_string())
+    }
+}
+
 /// The validator's state machine. It holds the final state and the non-final blocks, tracks
 /// finality, and decides when to propose.
 pub struct Core {
@@ -96,13 +118,17 @@ pub struct Core {
     pub(crate) complaints: ComplaintTally,
     rewind_witnesses: RewindWitnesses,
     pub(crate) agreements: Agreements,
+    /// The final state, with one layer for each block in `executed`.
     overlay: Overlay<LedgerStore>,
+    /// The non-final blocks, lowest first.
     executed: VecDeque<Executed>,
+    /// What the tracker has asked for and the event loop has not done yet.
     actions: VecDeque<ChainAction>,
     /// Set while the disk is full. This validator's votes are then queued in `held` instead of
     /// being sent. There is at most one vote per executed block.
     is_read_only: bool,
     held: VecDeque<ChainAction>,
+    /// The position of the last applied Raft entry.
     applied: LogPosition,
     pub(crate) signatures: Arc<SignatureCache>,
     mistake: Option<Mistake>,
@@ -263,6 +289,7 @@ impl Core {
                 vote_delay_ms: 0,
             };
         }
+
         let time = block.header.time;
         let vote_delay_ms = misdated_ms(now, self.tip_header().1, time);
         BlockConduct {
@@ -315,6 +342,7 @@ impl Core {
         {
             return false;
         }
+
         self.push(|tracker| tracker.on_certificate(now, from, certificate));
         self.tracker.certifies(block)
     }
@@ -333,7 +361,8 @@ impl Core {
     ) -> Result<Applied, StorageFailed> {
         self.applied = position.unwrap_or(self.applied);
         let header = block.header;
-        let applied = self.take(now, position, block, executed)?;
+        let applied = self.append_or_refuse(now, position, block, executed)?;
+
         if position.is_some() {
             let is_executed = matches!(applied, Applied::Executed(_));
             self.agreements.is_off_log &= !is_executed;
@@ -343,7 +372,7 @@ impl Core {
         Ok(applied)
     }
 
-    fn take(
+    fn append_or_refuse(
         &mut self,
         now: TimeMs,
         position: Option<LogPosition>,
@@ -357,16 +386,15 @@ impl Core {
         let is_altered = executed.is_err() && !self.tracker.is_intact(&block);
 
         let refusal = match executed {
-            Ok(execution) => match self.accept(now, position, signed, block, execution) {
+            Ok(execution) => match self.append(now, position, signed, block, execution) {
                 Ok(()) => {
-                    let protocol = query::protocol(&self.overlay)
-                        .map_err(|error| StorageFailed(error.to_string()))?;
+                    let protocol = query::protocol(&self.overlay)?;
                     self.is_outdated = protocol.check(self.supported_version).is_err();
                     return Ok(Applied::Executed(height));
                 }
                 Err(error) => error.to_string(),
             },
-            Err(BlockError::State(error)) => return Err(StorageFailed(error.to_string())),
+            Err(BlockError::State(error)) => return Err(error.into()),
             Err(BlockError::Broken(breach)) => return self.halt(now, height, &breach),
             Err(error) => error.to_string(),
         };
@@ -384,8 +412,7 @@ impl Core {
         height: Height,
         breach: &InvariantViolation,
     ) -> Result<Applied, StorageFailed> {
-        let context =
-            query::context(&self.overlay).map_err(|error| StorageFailed(error.to_string()))?;
+        let context = query::context(&self.overlay)?;
         let tip = self.tracker.tip();
         let at = HaltContext {
             context: &context,
@@ -406,7 +433,8 @@ impl Core {
         Ok(Applied::NoOp(sentence))
     }
 
-    fn accept(
+    /// Adds an executed block to the non-final chain, unless the tracker refuses it.
+    fn append(
         &mut self,
         now: TimeMs,
         position: Option<LogPosition>,
@@ -417,6 +445,7 @@ impl Core {
         let actions =
             self.tracker
                 .on_executed(now, self.applied.index, signed, execution.commitment)?;
+
         let changes = Arc::new(execution.changes);
         self.overlay.push(Arc::clone(&changes));
         let stored = StoredParts {
@@ -527,7 +556,7 @@ impl Core {
         } else {
             LedgerStore::commit
         };
-        write(self.overlay.base(), &block).map_err(|error| StorageFailed(error.to_string()))?;
+        write(self.overlay.base(), &block)?;
 
         self.overlay.pop_lowest();
         self.has_ended =

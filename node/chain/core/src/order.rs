@@ -32,10 +32,12 @@ pub async fn order<RT: AsyncRuntime>(
             Ok(Err(error)) => tracing::debug!(%error, "block proposal failed"),
             Err(_) => tracing::debug!("block proposal timed out"),
         }
+
         if !group.is_leader() || group.term() != term {
             break;
         }
         RaftConfig::<RT>::sleep(ORDER_PAUSE).await;
     }
+
     shared.wake();
 }

@@ -1,4 +1,9 @@
 //! Validator role: executes the finality tracker's actions, signs votes and proposes blocks.
+//!
+//! This is the only part of a validator that signs blocks and votes. The event loop calls
+//! [`Validator::propose`] on the leader, and passes the block to [`crate::order()`]. Every
+//! validator calls [`Validator::next_effect`], which signs the votes and stores the final blocks
+//! that [`crate::Core`] has queued.
 
 use std::sync::Arc;
 
@@ -156,6 +161,8 @@ impl<F: SignFile> Validator<F> {
         if let Err(error) = log.record(VoteKey::of(&vote), vote.signing_hash()) {
             return Some(self.stop_signing(&error));
         }
+
+        // A validator's own vote counts towards the quorum too.
         let signed = vote.sign(&self.key);
         let now = self.shared.now();
         self.shared
@@ -197,6 +204,7 @@ impl<F: SignFile> Validator<F> {
             let TrackerConfig { epoch, round, .. } = *core.tracker.config();
             TermKey { epoch, round, term }
         };
+
         let noted = self.sign_log.as_mut().map(|log| log.record_term(key));
         if let Some(Err(error)) = &noted {
             tracing::error!(%error, "validator cannot propose in this term");
@@ -218,7 +226,6 @@ impl<F: SignFile> Validator<F> {
         pool: &Mutex<Mempool>,
         signatures: &SignatureCache,
     ) -> Result<Proposal, StorageFailed> {
-        let failed = |error: StateError| StorageFailed(error.to_string());
         let now = self.shared.now();
         let mut core = self.shared.core();
         if core.is_read_only() {
@@ -226,9 +233,8 @@ impl<F: SignFile> Validator<F> {
         }
 
         let timing = Timing {
-            next_due: next_due(core.state()).map_err(failed)?,
-            min_interval_ms: query::parameter(core.state(), Parameter::MinBlockIntervalMs)
-                .map_err(failed)?,
+            next_due: next_due(core.state())?,
+            min_interval_ms: query::parameter(core.state(), Parameter::MinBlockIntervalMs)?,
         };
         let may_sign = self.led_term == Some((term, true)) && core.tracker.is_voting();
         let pause = |until| Ok(Proposal::Wait { until });
@@ -248,21 +254,18 @@ impl<F: SignFile> Validator<F> {
                     may_sign, "leader cannot propose another block in this term"
                 );
                 core.proposer.stepped_down(now, term);
-                let next = self.next_validator(core.state()).map_err(failed)?;
+                let next = self.next_validator(core.state())?;
                 let Some(to) = next else { return pause(None) };
                 return Ok(Proposal::StepDown { to });
             }
         }
 
         // Take the candidates from the mempool, and decide again with their real number.
-        let is_frozen = query::freeze(core.state(), &Scope::Global)
-            .map_err(failed)?
-            .is_some();
+        let is_frozen = query::freeze(core.state(), &Scope::Global)?.is_some();
         let candidates = with_next_nonces(core.state(), |next_nonce| {
             pool.lock()
                 .candidates(MAX_TRANSACTIONS, is_frozen, next_nonce)
-        });
-        let candidates = candidates.map_err(failed)?;
+        })?;
         let time = match core.decide(now, term, may_sign, candidates.len(), timing) {
             Decision::Propose { time, .. } if core.may_rewind(now, self.me) => {
                 proposed_time(now, time)
@@ -280,8 +283,7 @@ impl<F: SignFile> Validator<F> {
         let is_whole_pool = candidates.len() < MAX_TRANSACTIONS;
         let chosen = self
             .shared
-            .work(|| select(&state, time, candidates, signatures))
-            .map_err(failed)?;
+            .work(|| select(&state, time, candidates, signatures))?;
         drop_unincludable(&chosen, pool);
 
         let mut core = self.shared.core();
@@ -301,9 +303,7 @@ impl<F: SignFile> Validator<F> {
             return pause(until);
         }
 
-        let block = self
-            .build(core.state(), chosen, term, time)
-            .map_err(failed)?;
+        let block = self.build(core.state(), chosen, term, time)?;
         core.proposer
             .proposed(now, term, block.header.height, block.transactions.len());
         core.proposed_heavy_block = timing.min_interval_ms > 0 && is_heavy(&block);
@@ -325,6 +325,7 @@ impl<F: SignFile> Validator<F> {
             .copied())
     }
 
+    /// Builds and signs the block that follows `state`.
     fn build(
         &self,
         state: &dyn StateRead,

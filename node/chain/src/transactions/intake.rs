@@ -1,4 +1,8 @@
 //! Transaction admission: batch validation, insertion into the mempool, and forwarding.
+//!
+//! Transactions from clients, peers and the node's wallet all take this path. Their [`Origin`]
+//! decides which limits apply, and whether this node forwards them. The checks run against the last
+//! final state, so an accepted transaction may still be rejected when its block executes.
 
 use std::time::Duration;
 

@@ -21,6 +21,7 @@ impl Transactions {
         Ok(status)
     }
 
+    /// Like [`Self::wait_final`], but may return before the block is published as the tip.
     async fn wait_stored(&self, id: &TxId, timeout: Duration) -> Result<TxStatus, StateError> {
         // Register the waiter before searching older blocks, so that no block is missed in between.
         let mut awaited = match self.0.recent.get_or_await(id) {
@@ -64,6 +65,7 @@ impl Transactions {
                 }
             }
         };
+
         // Transactions that miss the timeout are omitted from the result.
         let _ = tokio::time::timeout(timeout, wait).await;
         if let Some(height) = done.iter().map(|(height, _)| *height).max() {

@@ -418,10 +418,7 @@ impl Core {
             store.store_candidate(block, done);
             fsync
         });
-        if !saved
-            .is_done()
-            .map_err(|error| StorageFailed(error.to_string()))?
-        {
+        if !saved.is_done()? {
             return Ok(());
         }
 
