@@ -386,8 +386,8 @@ impl Orchestrator {
         self.mesh.next_wakeup()
     }
 
-    /// Performs the actions of the state machine. The root has no parent, so a message to the parent
-    /// updates the event's report.
+    /// Performs the actions of the state machine. The root has no parent, so a message to the
+    /// parent updates the event's report.
     fn act(&mut self, context: &mut Context, actions: Vec<ParentAction>) {
         for action in actions {
             match action {

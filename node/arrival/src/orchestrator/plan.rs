@@ -38,8 +38,8 @@ impl Orchestrator {
         let selection = select(context, params)?;
         let selected: Vec<&AgentRecord> = context.topology.matching(&selection).collect();
 
-        // Cluster leads probe emulated agents, but not the programs of an action. Each group therefore
-        // has its own estimate of the lead time.
+        // Cluster leads probe emulated agents, but not the programs of an action. Each group
+        // therefore has its own estimate of the lead time.
         let is_action = request.purpose == Purpose::Action;
         let (programs, probed): (Vec<&AgentRecord>, Vec<&AgentRecord>) = selected
             .iter()

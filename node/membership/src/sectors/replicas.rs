@@ -72,7 +72,8 @@ impl Replicas {
             return Vec::new();
         };
 
-        // A cached copy lacks the heartbeats since it was fetched, so it is evaluated as of that time.
+        // A cached copy lacks the heartbeats since it was fetched, so it is evaluated as of that
+        // time.
         let as_of = if self.kept.contains(&sector) {
             now
         } else {

@@ -509,7 +509,6 @@ impl Voter {
 
                 // The sector had no coordinator since its last lease ended, which counts against
                 // its SLOs.
-
                 if let Some(leased_until) = voter_state
                     .state
                     .leases()
