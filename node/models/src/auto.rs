@@ -119,9 +119,11 @@ impl Gateway {
         if !is_virtual(name) {
             return self.call(&request, Fallback::Off).await;
         }
+
         let selection = self.selection(name)?;
         let needs = needs_of(&request)?;
         let models = selection.fallback_list(&self.candidates(&selection, &request).await?, needs);
+
         if named.is_none() && models.len() != 1 {
             return Err(ambiguous(
                 "`model` may be left out",
@@ -134,6 +136,7 @@ impl Gateway {
             let problem = "`auto` would mix the vectors or tokens of different models, so it works";
             return Err(ambiguous(problem, request.endpoint, &models));
         }
+
         let mut failed = Vec::new();
         let mut first_error = None;
         for model in &models {
@@ -142,19 +145,23 @@ impl Gateway {
             } else {
                 Fallback::Remaining
             };
+
             request.body.set("model", model);
             match self.call(&request, fallback).await {
                 Ok(mut reply) => {
+                    tracing::debug!(%model, skipped = failed.len(), "`auto` has chosen a model");
                     reply.note(AUTO, json!({ "model": model, "failed": failed }));
                     return Ok(reply);
                 }
                 Err(error) if can_fall_back(&error) => {
+                    tracing::debug!(%model, reason = error.code, "`auto` skips a model");
                     failed.push(json!({ "model": model, "error": format!("{:.ERROR_CHARS_MAX$}", error.message) }));
                     first_error.get_or_insert(error);
                 }
                 Err(error) => return Err(error),
             }
         }
+
         Err(first_error.unwrap_or_else(|| selection.no_model(&request.endpoint.server_path())))
     }
 }
@@ -189,6 +196,7 @@ fn can_fall_back(error: &OpenAiError) -> bool {
     let mesh_refused = matches!(error.code, "model_not_found" | "permission_denied");
     // The gateway names the field if the request is invalid for every model.
     let is_unsuitable = error.failure_code == FailureCode::Invalid && error.param.is_none();
+
     error.is_retryable || server_refused || mesh_refused || is_unsuitable
 }
 

@@ -51,6 +51,7 @@ impl Gateway {
                     .split_whitespace()
                     .all(|word| name.to_lowercase().contains(word))
         });
+
         let own_if_public = self.models().own_account_if_public();
         let owner_only = self.models().attached().closed_to_delegates();
         let scores = self.scores().rows();
@@ -59,6 +60,7 @@ impl Gateway {
             .into_iter()
             .filter_map(|host| Some((host, self.models().member_name(host)?)))
             .collect();
+
         Facts {
             files,
             servers,
@@ -84,6 +86,7 @@ impl Facts {
                 entry.address.clone(),
             )
         });
+
         let advice = (!models.is_empty()).then(|| self.advice(&models, ranking.len()));
         let virtual_rows = self
             .scores
@@ -106,6 +109,7 @@ impl Facts {
                 .servers
                 .push(server.clone());
         }
+
         for file in &self.files {
             // On a public network, an account can serve the file of another.
             let is_served = |server: &&ModelRow| {
@@ -127,6 +131,7 @@ impl Facts {
                 }
             }
         }
+
         for entry in &mut entries {
             let mut scores: Vec<ScoreSummary> = self
                 .scores_of(entry)
@@ -228,6 +233,7 @@ impl Facts {
                 );
             }
         }
+
         let owners = self
             .own_if_public
             .map(|_| servers.iter().map(|server| server.owner).collect());
@@ -262,6 +268,7 @@ impl Facts {
             ),
             [first, rivals @ ..] => self.comparison(first, rivals),
         };
+
         if let Some(first) = ranked.first()
             && first
                 .healthy_servers()
@@ -299,6 +306,7 @@ impl Facts {
                     .map(|rival| (own, *rival)),
             );
         }
+
         let tentative = format!("Try {} first.", first.address);
         if pairs.is_empty() {
             let basis = if first
@@ -321,6 +329,7 @@ impl Facts {
             let change = own.marks.change_from(&rival.marks);
             has_loss |= change.is_regression();
             has_lead |= change.is_significant() && !change.is_regression();
+
             let verdict = if change.is_significant() {
                 "is significant"
             } else {
@@ -336,6 +345,7 @@ impl Facts {
             ));
         }
         reasons.truncate(QUOTED_SETS_MAX);
+
         let unmeasured = rivals
             .iter()
             .filter(|rival| self.current_scores(rival).next().is_none())
@@ -345,6 +355,7 @@ impl Facts {
             1 => reasons.push("One other chat model has no score.".to_owned()),
             _ => reasons.push(format!("{unmeasured} other chat models have no score.")),
         }
+
         let headline = if has_lead && !has_loss {
             format!("Use {}.", first.address)
         } else {

@@ -71,6 +71,7 @@ impl Progress {
                     }
                 }
             }
+
             if has_ended {
                 return Ok(event(REPLY_EVENT, &whole_reply(&reply.summary)));
             }

@@ -55,44 +55,42 @@ impl Selection {
         let (models, owners) = model
             .split_once('@')
             .map_or((model, None), |(models, owners)| (models, Some(owners)));
+
         let order = match models.trim_start_matches(kind).split_at_checked(1) {
             Some((":", names)) => {
-                let names = items(names, MODELS_MAX, |name| agent_name_of(name).ok());
-                let rule = || {
-                    invalid(format!(
+                let Some(names) = items(names, MODELS_MAX, |name| agent_name_of(name).ok()) else {
+                    return Err(invalid(format!(
                         "after `{kind}:`, name 1 to {MODELS_MAX} different models, separated by \
                          commas"
-                    ))
+                    )));
                 };
-                Order::Named(names.ok_or_else(rule)?)
+                Order::Named(names)
             }
             Some((_, set)) => {
-                let known = scores
-                    .iter()
-                    .map(|row| row.score.set)
-                    .find(|known| known.as_str() == set);
-                let advice = || {
-                    invalid(format!(
+                let Some(row) = scores.iter().find(|row| row.score.set.as_str() == set) else {
+                    return Err(invalid(format!(
                         "this node has no scores for the set `{set:.80}`; run `mesh30k model check`"
-                    ))
+                    )));
                 };
-                Order::Set(known.ok_or_else(advice)?)
+                Order::Set(row.score.set)
             }
             None => Order::Best,
         };
-        let rule = || {
-            invalid(format!(
-                "after `@`, name 1 to {OWNERS_MAX} different accounts that you trust, separated by \
-                 commas"
-            ))
-        };
+
         let owners = match owners {
             None => own_if_public.map(|own| vec![own]),
             Some("*") if own_if_public.is_none() => None,
             Some(owners) => {
-                Some(items(owners, OWNERS_MAX, |owner| owner.parse().ok()).ok_or_else(rule)?)
+                let Some(owners) = items(owners, OWNERS_MAX, |owner| owner.parse().ok()) else {
+                    return Err(invalid(format!(
+                        "after `@`, name 1 to {OWNERS_MAX} different accounts that you trust, \
+                         separated by commas"
+                    )));
+                };
+                Some(owners)
             }
         };
+
         Ok(Self {
             model: model.to_owned(),
             order,
@@ -151,6 +149,7 @@ impl Selection {
     ) -> Vec<&'a ModelRow> {
         let mut rows: Vec<&ModelRow> = rows.iter().filter(|row| self.allows(row)).collect();
         rows.retain(|row| row.model.fit(needs) != Fit::WrongKind);
+
         // A model of unknown kind is most likely a chat model.
         let needs_known_kind = needs.kind().is_some_and(|kind| kind != ModelKind::Chat);
         let allowed = rows.clone();
@@ -174,6 +173,7 @@ impl Selection {
         if !matches!(self.order, Order::Best) {
             return rows;
         }
+
         // The servers of one model move together.
         let mut models: Vec<&[&ModelRow]> = rows
             .chunk_by(|left, right| self.address(left) == self.address(right))

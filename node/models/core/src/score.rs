@@ -147,7 +147,6 @@ pub struct Measurement<'a> {
 /// Sets differ in difficulty, so a model counts by its mean distance from the average on each set
 /// that it shares with another model. A model without such a set keeps its place.
 pub fn rank<Model: Clone>(models: &mut [Model], measurements: &[Measurement]) {
-    let mean = |values: &[f64]| values.iter().sum::<f64>() / values.len() as f64;
     let mut leads = BTreeMap::<usize, Vec<f64>>::new();
     for own in measurements
         .iter()
@@ -165,6 +164,8 @@ pub fn rank<Model: Clone>(models: &mut [Model], measurements: &[Measurement]) {
                 .push(own.accuracy - mean(&on_set));
         }
     }
+
+    // The measured models trade places only among themselves.
     let mut ranked: Vec<(f64, Model)> = leads
         .iter()
         .map(|(at, leads)| (mean(leads), models[*at].clone()))
@@ -173,6 +174,10 @@ pub fn rank<Model: Clone>(models: &mut [Model], measurements: &[Measurement]) {
     for (place, (_, model)) in leads.into_keys().zip(ranked) {
         models[place] = model;
     }
+}
+
+fn mean(values: &[f64]) -> f64 {
+    values.iter().sum::<f64>() / values.len() as f64
 }
 
 #[cfg(test)]

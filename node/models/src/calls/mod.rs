@@ -82,12 +82,14 @@ pub fn start(tasks: &TaskHandle, dir: &Path, scores: &Scores) -> Result<Models, 
         Arc::clone(&catalog),
         scores.clone(),
     ));
+
     if let Some(data_dir) = dir
         .parent()
         .filter(|_| services.kind().is_membership_closed())
     {
         host.start_forwarding(&tunnel::Sockets::of(data_dir))?;
     }
+
     let models = Models::open(
         Arc::clone(context),
         Arc::clone(&host),
@@ -96,6 +98,7 @@ pub fn start(tasks: &TaskHandle, dir: &Path, scores: &Scores) -> Result<Models, 
         tasks.call_log().clone(),
         dir,
     )?;
+
     let served = (services.control.accept(lanes::MODEL)?, host);
     spawn_restarted("models", served, |(inbox, host)| {
         Box::pin(Arc::clone(host).serve(inbox))

@@ -73,6 +73,7 @@ impl MemberTurn<'_> {
             .iter()
             .map(|message| message.value().map(|value| text_of(&value)));
         let input = texts.collect::<Result<Vec<_>, _>>()?.join("\n");
+
         let reply = (self.chat.agents)(AgentCall {
             id,
             name,
@@ -81,6 +82,7 @@ impl MemberTurn<'_> {
             caller: self.chat.caller,
         })
         .await?;
+
         let kept = reply.output.floor_char_boundary(ANSWER_BYTES_MAX);
         let message = json!({ "role": "assistant", "content": reply.output.get(..kept) });
         self.send_whole(&message).await;
@@ -90,6 +92,7 @@ impl MemberTurn<'_> {
             "stop"
         }
         .to_owned();
+
         let member = self.index;
         let host = Some(reply.host);
         let cost_uftns = reply.cost_uftns;
@@ -107,12 +110,14 @@ impl MemberTurn<'_> {
         .await
     }
 
+    /// Asks the model. If the prompt overflows its context window, tries again with a smaller one.
     async fn ask_model(&self, mut budget: Budget, mut cut: usize) -> Result<(), OpenAiError> {
         let mut context_tokens = budget.context_tokens;
         let mut shrinks = 0;
         let planned_tokens = context_tokens;
         loop {
             self.hand_over(budget, cut).await?;
+
             let state = self.locked.state();
             let prompt = state.prompt(self.member(&state)?, budget, self.tools_tokens);
             let body = self
@@ -121,6 +126,7 @@ impl MemberTurn<'_> {
                 .with("stream", &true)
                 .with("stream_options", &json!({ "include_usage": true }));
             let request = self.request(&state, body, &prompt.messages()?, budget)?;
+
             let sent = tokio::select! {
                 biased;
                 () = self.client_gone() => return Ok(()),
@@ -151,11 +157,13 @@ impl MemberTurn<'_> {
                 }
                 Err(error) => return Err(error),
             };
+
             let stated_tokens = stated_context_tokens(&error);
             budget = budget.shrunk(prompt.predicted_tokens(), stated_tokens);
             // If the server confirms the size, only the estimate was wrong, and the next usage
             // report corrects that.
             context_tokens = context_tokens.min(stated_tokens.unwrap_or(budget.context_tokens));
+
             let smaller = Prompt { budget, ..prompt };
             smaller.check().map_err(|_| error)?;
             cut = if smaller.is_full() {
@@ -177,6 +185,8 @@ impl MemberTurn<'_> {
             let mut messages = count;
             let mut written = String::new();
             let mut cost_uftns = Uftns::ZERO;
+
+            // Without a summary from the model, excerpts of the messages take its place.
             if let Some((covered, request)) = prompt
                 .summary_request(count)?
                 .filter(|_| summaries < SUMMARIES_MAX)
@@ -189,6 +199,7 @@ impl MemberTurn<'_> {
                 (written, cost_uftns) = self.summarize(request).await?;
                 messages = covered;
             }
+
             let is_fallback = written.trim().is_empty();
             let summary = if is_fallback {
                 prompt.excerpts(messages)?
@@ -202,6 +213,7 @@ impl MemberTurn<'_> {
                 is_fallback,
                 cost_uftns,
             };
+
             self.locked
                 .record(Change::Handover(handover.clone()))
                 .await?;
@@ -246,6 +258,7 @@ impl MemberTurn<'_> {
         };
         let summary = std::mem::take(&mut reply.summary);
         drop(reply);
+
         let choice = summary.completion.choices.first();
         let is_complete = matches!(outcome, Some(Ok(())));
         let choice = choice.cloned().unwrap_or_default();
@@ -267,6 +280,7 @@ impl MemberTurn<'_> {
             })
             .await?;
         }
+
         outcome.unwrap_or(Ok(()))
     }
 
@@ -288,6 +302,7 @@ impl MemberTurn<'_> {
             self.send_whole(&message_of(&choice, true)).await;
             return Ok(());
         }
+
         while let Some(event) = reply.next_event().await? {
             reply
                 .summary
@@ -295,6 +310,7 @@ impl MemberTurn<'_> {
                 .choices
                 .first()
                 .map_or(Ok(()), check_size)?;
+
             let payload = Payload::of_event(&event);
             *usage = payload.usage().or(*usage);
             let Some(delta) = payload.choices().next().and_then(|choice| choice.delta) else {

@@ -39,6 +39,7 @@ impl Calibration {
         if estimated_tokens < self.measured_tokens.min(LONG_PROMPT_TOKENS) {
             return self;
         }
+
         let template_tokens_max = if estimated_tokens < LONG_PROMPT_TOKENS {
             TEMPLATE_TOKENS_MAX
         } else {
@@ -49,6 +50,7 @@ impl Calibration {
             .min(template_tokens_max);
         let scale = (u64::from(reported_tokens - template_tokens) * 1_000)
             .div_ceil(estimated_tokens.max(1).into());
+
         Self {
             template_tokens,
             scale_permille: scale.clamp(750, 4_000),

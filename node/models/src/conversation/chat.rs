@@ -94,6 +94,7 @@ impl Chat {
         let locked = self.store.lock(self.caller, name, None).await?;
         let fact = fact.trim().to_owned();
         let state = locked.state();
+
         let problem = if state.facts.contains(&fact) {
             return Ok(state.row());
         } else if fact.is_empty() {
@@ -180,6 +181,7 @@ impl Chat {
             .servers_of(name)
             .await
             .map_err(ConversationError::Lookup)?;
+
         if is_virtual(name) {
             // Such a model never answers, so its small context must not limit the conversation.
             let is_not_for_chat = |id: &str| {
@@ -216,11 +218,16 @@ pub(super) fn check_partners(partners: &[Partner]) -> Result<(), ConversationErr
             "a conversation has 1 to {MEMBERS_MAX} partners, not {count}"
         )));
     }
-    let is_invalid = |partner: &&Partner| matches!(partner, Partner::Model { name } if name.parse::<ModelAddress>().is_err());
-    let invalid = partners.iter().find(is_invalid).map(ToString::to_string);
-    invalid.map_or(Ok(()), |name| {
-        Err(ConversationError::Invalid(format!(
-            "`{name:.80}` is not a valid model name"
-        )))
-    })
+
+    for partner in partners {
+        if let Partner::Model { name } = partner
+            && name.parse::<ModelAddress>().is_err()
+        {
+            return Err(ConversationError::Invalid(format!(
+                "`{:.80}` is not a valid model name",
+                partner.to_string()
+            )));
+        }
+    }
+    Ok(())
 }

@@ -41,6 +41,7 @@ impl Chat {
             return self.gateway.send(request).await;
         };
         check(&request)?;
+
         let model = request.model()?;
         let is_stream = request.is_stream();
         let messages = request.body.get("messages")?.unwrap_or_default();
@@ -55,6 +56,7 @@ impl Chat {
             outlives_client: !is_stream,
         };
         let turn = self.turn_with(name, turn, options).await?;
+
         let now_ms = clock::wall_ms();
         let object = if is_stream {
             "chat.completion.chunk"
@@ -71,6 +73,7 @@ impl Chat {
             answers: Vec::new(),
             note,
         };
+
         if is_stream {
             reader.into_stream().await
         } else {
@@ -95,6 +98,9 @@ impl TurnReader {
     async fn into_stream(mut self) -> Result<Reply, OpenAiError> {
         let first = self.next_chunk().await?;
         let (sender, notes) = oneshot::channel();
+
+        // After the last chunk, the reader passes its notes to the summary, and the stream ends
+        // with `[DONE]`.
         let rest = stream::try_unfold(Some((self, sender)), |state| async move {
             let Some((mut reader, sender)) = state else {
                 return Ok(None);
@@ -108,6 +114,7 @@ impl TurnReader {
         let events = stream::iter(first.map(Ok))
             .chain(rest)
             .map(|data| data.map(|data| Event { name: None, data }));
+
         let mut reply = Reply::of_events(events.boxed());
         reply.on_end(|summary| async move {
             Ok(Summary {
@@ -141,6 +148,7 @@ impl TurnReader {
                     continue;
                 }
             };
+
             let choice = json!({ "index": member, "delta": delta, "finish_reason": finish_reason });
             return Ok(Some(self.object(json!([choice]), Value::Null).to_string()));
         }
@@ -200,6 +208,7 @@ fn check(request: &Request) -> Result<(), OpenAiError> {
             "a conversation needs the chat/completions endpoint",
         ));
     }
+
     let bytes = request.body.to_bytes().len();
     if bytes > TURN_BYTES_MAX {
         let message = format!(
@@ -208,22 +217,24 @@ fn check(request: &Request) -> Result<(), OpenAiError> {
         );
         return Err(OpenAiError::invalid("messages", message));
     }
-    let has_several = request
+
+    if request
         .body
         .value("n")
         .as_u64()
-        .is_some_and(|choices| choices > 1);
-    let unsupported = [
-        ("n", has_several),
-        ("logprobs", request.body.value("logprobs") == true),
-    ];
-    unsupported
-        .into_iter()
-        .find(|(_, is_set)| *is_set)
-        .map_or(Ok(()), |(name, _)| {
-            Err(OpenAiError::invalid(
-                name,
-                format!("`{name}` is not supported in a conversation; remove it"),
-            ))
-        })
+        .is_some_and(|choices| choices > 1)
+    {
+        return Err(unsupported("n"));
+    }
+    if request.body.value("logprobs") == true {
+        return Err(unsupported("logprobs"));
+    }
+    Ok(())
+}
+
+fn unsupported(field: &str) -> OpenAiError {
+    OpenAiError::invalid(
+        field,
+        format!("`{field}` is not supported in a conversation; remove it"),
+    )
 }

@@ -99,21 +99,13 @@ impl Message {
     /// Returns the message as one paragraph of a script, including its tool calls.
     pub(super) fn to_line(&self) -> Result<String, ConversationError> {
         let message = self.value()?;
-        let calls = message["tool_calls"]
-            .as_array()
-            .into_iter()
-            .flatten()
-            .map(|call| &call["function"]);
-        let text = |value: &Value| value.as_str().unwrap_or_default().to_owned();
-        let calls: String = calls
-            .map(|call| {
-                format!(
-                    " [calls {} {}]",
-                    text(&call["name"]),
-                    text(&call["arguments"])
-                )
-            })
-            .collect();
+
+        let mut calls = String::new();
+        for call in message["tool_calls"].as_array().into_iter().flatten() {
+            let name = call["function"]["name"].as_str().unwrap_or_default();
+            let arguments = call["function"]["arguments"].as_str().unwrap_or_default();
+            calls += &format!(" [calls {name} {arguments}]");
+        }
         Ok(format!("{}: {}{calls}\n", self.role, text_of(&message)))
     }
 }
@@ -139,19 +131,25 @@ pub(super) fn estimate(text: &str) -> u32 {
 /// Estimates the tokens in a message or a list of tools. The parser limits the depth of the
 /// recursion.
 pub(super) fn estimate_json(value: &Value) -> u32 {
-    let field = |(name, value): (&String, &Value)| match name.as_str() {
+    match value {
+        Value::String(text) => estimate(text),
+        Value::Array(items) => items.iter().map(estimate_json).fold(0, u32::saturating_add),
+        Value::Object(fields) => fields
+            .iter()
+            .map(estimate_field)
+            .fold(0, u32::saturating_add),
+        Value::Null => 0,
+        Value::Bool(_) | Value::Number(_) => 1,
+    }
+}
+
+fn estimate_field((name, value): (&String, &Value)) -> u32 {
+    match name.as_str() {
         "role" | "content" if !value.is_object() => estimate_json(value),
         "image_url" | "input_audio" => MEDIA_TOKENS,
         _ => estimate_json(value)
             .saturating_add(estimate(name))
             .saturating_add(2),
-    };
-    match value {
-        Value::String(text) => estimate(text),
-        Value::Array(items) => items.iter().map(estimate_json).fold(0, u32::saturating_add),
-        Value::Object(fields) => fields.iter().map(field).fold(0, u32::saturating_add),
-        Value::Null => 0,
-        Value::Bool(_) | Value::Number(_) => 1,
     }
 }
 

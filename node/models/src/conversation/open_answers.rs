@@ -39,6 +39,7 @@ impl OpenAnswers {
         let Payer::Token(token) = payer else {
             return Ok(None);
         };
+
         let (holder, limit, available) = match self.0.of(token).try_acquire(members) {
             Ok(permit) => return Ok(Some(Arc::new(permit))),
             Err(Exhausted::Key { available }) => ("this token", TOKEN_ANSWERS_MAX, available),
@@ -46,6 +47,7 @@ impl OpenAnswers {
                 ("this node's tokens", SHARED_ANSWERS_MAX, available)
             }
         };
+
         let count = limit - available + members;
         Err(ConversationError::Busy(format!(
             "the turns of {holder} would have {count} unfinished or unread answers, but the limit \

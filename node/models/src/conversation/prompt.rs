@@ -157,6 +157,8 @@ impl Prompt<'_> {
                 .filter(|cut| (1..self.member.messages.len()).contains(&cut.index))
         };
         let turns = || inner().filter(|cut| cut.starts_turn);
+
+        // Prefer a cut between two turns. A cut inside a turn is the last resort.
         let cut = turns().find(|cut| cut.kept_tokens <= target);
         let cut = cut.or_else(|| turns().rfind(|cut| cut.kept_tokens <= kept_tokens_max));
         let cut = cut.or_else(|| inner().find(|cut| cut.kept_tokens <= target));
@@ -186,17 +188,21 @@ impl Prompt<'_> {
         );
         let request =
             |summary: &str, script: &str| join(&[&self.facts_text(), summary, script, &order]);
+
         let frame = Message::of("user", &request(SUMMARY_HEADING, "-"));
         let room = self
             .member
             .calibration
             .estimate(self.left_after(self.summary_budget(), &[frame.tokens]));
-        let mut script = String::new();
-        let mut tokens = 0_u32;
-        let mut covered = 0;
         let Some(older) = self.member.messages.get(..count).filter(|_| room > 0) else {
             return Ok(None);
         };
+
+        // A tool's result stays with its call. The first group is always covered, even if it must
+        // be clipped, so that each summary makes progress.
+        let mut script = String::new();
+        let mut tokens = 0_u32;
+        let mut covered = 0;
         for group in older.chunk_by(|_, next| next.is_from("tool")) {
             let lines = group
                 .iter()
@@ -209,6 +215,7 @@ impl Prompt<'_> {
             script.push_str(clip(&lines, room));
             covered += group.len();
         }
+
         Ok(Some((
             covered,
             vec![Message::of("user", &request(&self.summary_text(), &script))],
@@ -236,6 +243,7 @@ impl Prompt<'_> {
         let room = total.saturating_sub(estimate(old));
         let shown = count.min((room / EXCERPT_TOKENS_MIN).max(1) as usize);
         let each = (room / u32::try_from(shown.max(1)).unwrap_or(1)).saturating_sub(1);
+
         let mut summary = old.to_owned();
         for message in self.member.messages.iter().take(count).skip(count - shown) {
             summary.push('\n');

@@ -38,6 +38,7 @@ impl Quota {
         let Payer::Token(token) = payer else {
             return Ok(());
         };
+
         let mut sizes = self.0.lock();
         let token_bytes: u64 = sizes
             .iter()
@@ -45,6 +46,7 @@ impl Quota {
             .map(|(_, size)| *size)
             .sum();
         let shared_bytes: u64 = sizes.values().sum();
+
         let factor = if added_bytes == 0 { 2 } else { 1 };
         for (holder, used_bytes, limit) in [
             ("this token", token_bytes, TOKEN_BYTES_MAX),
@@ -58,6 +60,7 @@ impl Quota {
                 )));
             }
         }
+
         *sizes.entry((token, name)).or_default() += added_bytes;
         Ok(())
     }

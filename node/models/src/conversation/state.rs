@@ -88,10 +88,9 @@ impl Conversation {
             }
             Change::Handover(handover) => {
                 self.cost = self.cost.saturating_add(handover.cost_uftns);
-                self.members
-                    .get_mut(handover.member)
-                    .into_iter()
-                    .for_each(|member| member.hand_over(handover));
+                if let Some(member) = self.members.get_mut(handover.member) {
+                    member.hand_over(handover);
+                }
             }
             Change::Answered(answer) => {
                 self.cost = self.cost.saturating_add(answer.cost_uftns);
@@ -132,34 +131,30 @@ impl Conversation {
         &self,
         messages: Vec<Value>,
     ) -> Result<Vec<Change>, ConversationError> {
-        let is_system =
-            |message: &Value| message["role"] == "system" || message["role"] == "developer";
-        let (system, messages): (Vec<_>, Vec<_>) = messages.into_iter().partition(is_system);
-        let is_valid = |message: &Value| {
-            matches!(
-                message["role"].as_str(),
-                Some("user" | "assistant" | "tool")
-            )
-        };
-        if messages.is_empty() || !messages.iter().all(is_valid) {
+        let (system, messages): (Vec<_>, Vec<_>) = messages.into_iter().partition(is_instruction);
+        if messages.is_empty() || !messages.iter().all(has_turn_role) {
             return Err(ConversationError::Invalid(
                 "`messages` must contain the new messages, each with the role `user`, `assistant` \
                  or `tool`"
                     .into(),
             ));
         }
+
+        let mut changes = Vec::new();
         let text = system.iter().map(text_of).collect::<Vec<_>>().join("\n\n");
-        let instructed = (!system.is_empty() && text != self.instructions)
-            .then_some(Change::Instructed { text });
+        if !system.is_empty() && text != self.instructions {
+            changes.push(Change::Instructed { text });
+        }
+
         let is_resumed = self
             .asked
             .iter()
             .map(|message| &*message.json)
             .eq(messages.iter().map(Value::to_string));
-        let changes: Vec<_> = instructed
-            .into_iter()
-            .chain((!is_resumed).then_some(Change::Asked { messages }))
-            .collect();
+        if !is_resumed {
+            changes.push(Change::Asked { messages });
+        }
+
         self.after(&changes).check_tool_results()?;
         Ok(changes)
     }
@@ -249,6 +244,7 @@ impl Conversation {
                 handovers: member.handovers,
             }
         };
+
         ConversationRow {
             name: self.name,
             id: id_of(self.creator, self.name),
@@ -263,18 +259,17 @@ impl Conversation {
     }
 
     fn check_tool_results(&self) -> Result<(), ConversationError> {
-        let has_stray_result = |member: &Member| {
+        for member in &self.members {
             let all: Vec<_> = member.messages.iter().chain(&self.asked).collect();
-            let mut groups = all.chunk_by(|_, next| next.is_from("tool"));
-            groups.any(|group| {
-                group.iter().any(|one| one.is_from("tool"))
+            for group in all.chunk_by(|_, next| next.is_from("tool")) {
+                if group.iter().any(|one| one.is_from("tool"))
                     && !group.iter().any(|one| one.has_tool_calls())
-            })
-        };
-        if self.members.iter().any(has_stray_result) {
-            return Err(ConversationError::Invalid(
-                "a `tool` message must follow an answer with tool calls".into(),
-            ));
+                {
+                    return Err(ConversationError::Invalid(
+                        "a `tool` message must follow an answer with tool calls".into(),
+                    ));
+                }
+            }
         }
         Ok(())
     }
@@ -299,14 +294,14 @@ impl Conversation {
     /// or else copies the first member's.
     fn move_to(&mut self, partners: &[Partner]) {
         self.close_turn();
+
         let mut leaving = self.members.clone();
-        let mut take = |partner: &Partner| {
-            let index = leaving
-                .iter()
-                .position(|member| member.partner == *partner)?;
-            Some(leaving.remove(index))
-        };
-        let staying: Vec<_> = partners.iter().map(&mut take).collect();
+        let mut staying = Vec::new();
+        for partner in partners {
+            let index = leaving.iter().position(|member| member.partner == *partner);
+            staying.push(index.map(|index| leaving.remove(index)));
+        }
+
         let mut leaving = leaving.iter();
         let members = partners.iter().zip(staying).map(|(partner, staying)| {
             staying.unwrap_or_else(|| match leaving.next().or(self.members.first()) {
@@ -316,6 +311,17 @@ impl Conversation {
         });
         self.members = members.collect();
     }
+}
+
+fn is_instruction(message: &Value) -> bool {
+    matches!(message["role"].as_str(), Some("system" | "developer"))
+}
+
+fn has_turn_role(message: &Value) -> bool {
+    matches!(
+        message["role"].as_str(),
+        Some("user" | "assistant" | "tool")
+    )
 }
 
 /// Returns a conversation's id, which is also the name of its file.

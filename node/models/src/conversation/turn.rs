@@ -85,11 +85,15 @@ impl Chat {
             );
             return Err(ConversationError::Invalid(limit));
         }
+
         let partners = options
             .model
             .clone()
             .map(|name| vec![Partner::Model { name }]);
-        partners.as_deref().map_or(Ok(()), check_partners)?;
+        if let Some(partners) = &partners {
+            check_partners(partners)?;
+        }
+
         let locked = self.store.lock(self.caller, name, partners.clone()).await?;
         let state = locked.state();
         let tools_tokens = estimate_json(&options.body.value("tools"));
@@ -106,6 +110,8 @@ impl Chat {
                 "`mesh30k.checks` needs a conversation with only models".into(),
             ));
         }
+
+        // Plan the turn on a copy of the state, so that a refusal leaves the transcript unchanged.
         let mut changes = Vec::from_iter(
             partners
                 .filter(|_| has_one_model)
@@ -116,6 +122,7 @@ impl Chat {
         let budgets = self
             .budgets(&next, max_tokens.filter(|tokens| *tokens > 0))
             .await?;
+
         let members = next.members.iter().zip(&budgets).enumerate();
         let models = members
             .filter(|(index, (member, _))| member.is_model() && next.answer(*index).is_none());
@@ -124,6 +131,7 @@ impl Chat {
             .unzip();
         prompts.iter().try_for_each(|prompt| prompt.check())?;
         let cuts: BTreeMap<_, _> = indices.into_iter().zip(plan_handovers(&prompts)).collect();
+
         let permit = self
             .store
             .open_answers
@@ -138,6 +146,8 @@ impl Chat {
         let chat = self.clone();
         let lock = locked.clone();
         let members_permit = permit.clone();
+
+        // The members answer in their own task, because a turn may outlive its client.
         let answers = gate::inherit(async move {
             let body = &options.body;
             let outlives_client = options.outlives_client;
@@ -158,6 +168,7 @@ impl Chat {
             drop(members_permit);
         });
         supervise::spawn("conversation-turn", answers);
+
         Ok(Turn {
             locked: Some(locked),
             events,

@@ -106,7 +106,14 @@ impl Gateway {
         let selection = self.selection(&prompt.request().model()?)?;
         let rows = self.candidates(&selection, prompt.request()).await?;
         let seats = Seats::choose(&selection, &rows, prompt.needs(), prompt.mode())?;
-        tracing::debug!(models = ?seats.models, panel = ?seats.panel, mode = ?seats.mode, "a council is seated");
+        tracing::debug!(
+            models = ?seats.models,
+            panel = ?seats.panel,
+            mode = ?seats.mode,
+            warnings = ?seats.warnings,
+            "a council is seated"
+        );
+
         Ok(Meeting {
             gateway: self.clone(),
             council: Council::new(seats.panel.clone(), seats.mode),
@@ -201,9 +208,11 @@ impl Meeting {
         }
     }
 
+    /// Starts the call of one seat. The returned future makes it.
     fn start(&mut self, model: usize, duty: Duty) -> Running {
         let number = self.calls.len();
         let model = self.seats.models[model].clone();
+
         let drafts = self
             .council
             .drafts()
@@ -216,12 +225,15 @@ impl Meeting {
                 .prompt
                 .for_call(&model, duty, number, &Vec::from_iter(drafts))
         };
+
         // A call that another can replace does not wait for its host to return.
         let fallback = if self.council.has_stand_in(number) {
             Fallback::Remaining
         } else {
             Fallback::Exhausted
         };
+        tracing::debug!(%model, ?duty, number, "a council calls a model");
+
         let source = Source {
             model,
             duty,
@@ -246,6 +258,7 @@ impl Meeting {
             if let Some(checks) = checks {
                 reply = gateway.check(checks, reply).await?;
             }
+
             if is_final && reply.has_begun().await? {
                 return Ok(Arrived::Begun(reply));
             }
@@ -255,6 +268,7 @@ impl Meeting {
         call.map(move |result| (number, result)).boxed()
     }
 
+    /// Reads the reply of a call that has ended, and reports it to the council.
     fn end(&mut self, number: usize, result: Result<Reply, OpenAiError>) {
         let read =
             result.and_then(|reply| Ok((self.prompt.read(&reply.summary.completion)?, reply)));
@@ -264,6 +278,12 @@ impl Meeting {
                 Ok(reply)
             }
             Err(error) => {
+                tracing::debug!(
+                    model = %self.calls[number].source.model,
+                    number,
+                    reason = error.code,
+                    "a council's call has failed"
+                );
                 let reason = report::one_line(&error);
                 self.record(number, Ending::Failed, SourceState::Failed { reason });
                 Err(error)
@@ -325,6 +345,7 @@ impl Meeting {
         if outcome == Outcome::Failed || (is_weak && errors.iter().any(report::is_own_limit)) {
             return Err(report::failure(&sources, errors));
         }
+
         let mut reply = match winner.and_then(|winner| results[winner].take()) {
             Some(result) => result?,
             None => Reply::of_text(

@@ -66,6 +66,7 @@ impl Prompt {
                 format!("`{COUNCIL}` gives one answer; remove `n`"),
             ));
         }
+
         let bytes = request.body.size_bytes();
         if bytes > REQUEST_BYTES_MAX {
             let message = format!(
@@ -77,6 +78,7 @@ impl Prompt {
                 message + "; shorten it, or name one model",
             ));
         }
+
         // This also refuses what would fail for every model.
         let call = request.to_call()?;
         request.group = Some(call.group);
@@ -94,6 +96,7 @@ impl Prompt {
                 .map(text_of)
                 .unwrap_or_default(),
         );
+
         // After a tool call, there is no message of the user to which drafts could be added.
         let is_thorough = request.option("thorough")? == Some(true);
         let mode = if is_thorough && messages.last().is_some_and(is_user) {
@@ -101,6 +104,7 @@ impl Prompt {
         } else {
             Mode::Cascade
         };
+
         Ok(Self {
             request,
             needs,
@@ -131,6 +135,7 @@ impl Prompt {
     ) -> Request {
         let mut request = self.request.clone();
         request.body.set("model", model);
+
         // Each seat has its own affinity, or all samples would queue on one server.
         let seat = |conversation: Hash| {
             Hash::derive(
@@ -139,6 +144,7 @@ impl Prompt {
             )
         };
         request.conversation = request.affinity().map(seat);
+
         match duty {
             Duty::Single | Duty::Escalation => {}
             Duty::Vote => ask_for_marked_answer(&mut request.body, request.endpoint),
@@ -190,6 +196,7 @@ impl Prompt {
                 format!("the model {cause}"),
             ));
         }
+
         let answer = match choice.tool_calls.as_slice() {
             _ if is_cut_off => None,
             [] => self.question.final_answer(text),
@@ -199,6 +206,7 @@ impl Prompt {
                 .collect::<Option<Value>>()
                 .map(FinalAnswer::of_json),
         };
+
         let final_answer = answer
             .as_ref()
             .filter(|answer| !answer.is_whole_reply())
@@ -287,6 +295,7 @@ fn instruct(body: &mut RequestBody, endpoint: Endpoint, instruction: &str) {
         }
         None => messages.push(json!({ "role": "user", "content": instruction })),
     }
+
     body.set(messages_field(endpoint), &messages);
     for field in TOOL_FIELDS {
         body.remove(field);

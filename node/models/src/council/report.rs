@@ -79,6 +79,7 @@ pub(super) fn failure(sources: &Sources, errors: Vec<OpenAiError>) -> OpenAiErro
         }
     }
     reasons.dedup();
+
     let cost = sources.cost();
     let paid = if cost.is_zero() {
         String::new()
@@ -86,6 +87,7 @@ pub(super) fn failure(sources: &Sources, errors: Vec<OpenAiError>) -> OpenAiErro
         format!("; the calls cost {cost}")
     };
     let message = format!("the council has no answer ({}){paid}", reasons.join("; "));
+
     // Without a limit of the user's own, the strongest model's error counts.
     match errors.into_iter().max_by_key(is_own_limit) {
         // A retry would pay for the replies again.

@@ -224,6 +224,7 @@ impl<'a> Candidates<'a> {
                 )
             }
         };
+
         let mut models = Vec::new();
         let mut scores = Vec::new();
         for model in best_first.into_iter().take(SEATS_MAX).rev() {

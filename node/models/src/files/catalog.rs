@@ -101,6 +101,7 @@ impl Catalog {
             let Ok(name) = agent_name_of(&model.name) else {
                 continue;
             };
+
             // A member could name a model like the agent of another one, whose own name is too long
             // for an agent.
             let is_impostor = models.contains_key(&name) && model.name == name.as_str();

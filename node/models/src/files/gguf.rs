@@ -141,6 +141,7 @@ impl<R: Read> Parser<R> {
         if !matches!(version, 2 | 3) {
             return Err(GgufError::Version(version));
         }
+
         let tensors = self.integer(8)?;
         let fields = self.integer(8)?;
         let mut header = Header {
@@ -177,9 +178,12 @@ impl<R: Read> Parser<R> {
                 (_, kind) => self.skip_value(kind)?,
             }
         }
+
         if !alignment.is_power_of_two() {
             return Err(GgufError::Damaged);
         }
+
+        // The tensor that ends last determines how large the file must be.
         let mut data_bytes = 0;
         for _ in 0..tensors {
             let name = self.text()?;
@@ -192,6 +196,7 @@ impl<R: Read> Parser<R> {
                 values = values.saturating_mul(self.integer(8)?);
             }
             header.parameters = header.parameters.saturating_add(values);
+
             let kind = self.integer(4)?;
             let offset = self.integer(8)?;
             let bytes = tensor_bytes(kind, values);
@@ -201,6 +206,7 @@ impl<R: Read> Parser<R> {
                 header.layer_tensor_bytes = header.layer_tensor_bytes.saturating_add(bytes);
             }
         }
+
         let header_bytes = HEADER_BYTES_MAX - self.0.limit();
         let data_start = if tensors == 0 {
             header_bytes

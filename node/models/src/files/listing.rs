@@ -28,14 +28,15 @@ pub fn description(
         ("SHA-256", sha256.and_then(|digits| digits.get(..64))),
         (DIRECTORY_FIELD, directory_bytes.as_deref()),
     ];
-    let line = |(name, value): (&str, Option<&str>)| {
-        let value = plain_line(value?);
-        Some(format!(
-            "\n{name}: {}",
-            &value[..value.floor_char_boundary(VALUE_BYTES_MAX)]
-        ))
-    };
-    FORMAT.to_owned() + &fields.into_iter().filter_map(line).collect::<String>()
+
+    let mut description = FORMAT.to_owned();
+    for (name, value) in fields {
+        if let Some(value) = value.map(plain_line) {
+            let value = &value[..value.floor_char_boundary(VALUE_BYTES_MAX)];
+            description += &format!("\n{name}: {value}");
+        }
+    }
+    description
 }
 
 #[cfg(test)]

@@ -35,20 +35,18 @@ impl LocalFiles {
         let links = (files.parts.len() > 1)
             .then(|| TempDir::with_prefix("mesh30k-model-"))
             .transpose()?;
+
         let mut blobs = Vec::new();
         let paths = files.named().try_map(|(name, blob)| {
-            let damaged = || {
+            let lease = services.blobs.get(services.me(), blob).ok_or_else(|| {
                 Failure::failed(
                     "its file on the host was damaged; the next request fetches it again",
                 )
-            };
-            let lease = services
-                .blobs
-                .get(services.me(), blob)
-                .ok_or_else(damaged)?;
+            })?;
             // The server has another working directory.
             let stored = path::absolute(lease.path())?;
             blobs.push(stored.clone());
+
             let Some(links) = &links else {
                 return Ok::<_, Failure>(stored);
             };
@@ -56,6 +54,7 @@ impl LocalFiles {
             symlink(stored, &link)?;
             Ok(link)
         })?;
+
         let mut headers = Vec::new();
         for (path, blob) in paths.parts.iter().zip(&files.parts) {
             let header = Header::read(File::open(path)?, blob.size);
@@ -69,6 +68,7 @@ impl LocalFiles {
         for part in headers {
             header.add_part(&part);
         }
+
         Ok(Self {
             model: paths.parts.into_iter().next().unwrap_or_default(),
             projector: paths.projector,

@@ -42,6 +42,7 @@ pub(crate) async fn fetch(
     let hash = model.blob.hash.to_string();
     let stored = find(services, model).await;
     let is_foreign = check_access(services, model, stored.as_ref(), trust)?;
+
     let mut is_public = false;
     if !stored.is_some_and(|info| info.is_complete && info.replica_for.is_none()) {
         // A spare copy must not keep this node from serving a model.
@@ -49,6 +50,7 @@ pub(crate) async fn fetch(
             Box::pin(delete_unlisted(services, catalog, KeepPrevious::Own)).await?;
             check_room_to_fetch(services, model).await?;
         }
+
         tracing::info!(
             model = model.name,
             bytes = model.size_bytes,
@@ -74,6 +76,7 @@ pub(crate) async fn fetch(
                 model.name, model.node
             ))
         })?;
+
         // A directory that came without its files may also name private blobs.
         if model.is_directory && !info.is_directory {
             return Err(Failure::failed(format!(
@@ -82,23 +85,21 @@ pub(crate) async fn fetch(
             )));
         }
     }
+
     // The node finds a blob by its hash alone. Its size and its kind are the seller's claims.
     let stored = find(services, model).await;
     let stored =
         stored.filter(|info| info.blob == model.blob && info.is_directory == model.is_directory);
-    let misstated = || {
-        format!(
+    let Some(stored) = stored else {
+        return Err(Failure::failed(format!(
             "listing {} misstates the size or the kind of its blob",
             model.listing.short()
-        )
+        )));
     };
-    if stored
-        .ok_or_else(|| Failure::failed(misstated()))?
-        .pin
-        .is_some()
-    {
+    if stored.pin.is_some() {
         return Ok(());
     }
+
     // Other models may have been pinned during the transfer.
     if let Err(full) = check_room_to_fetch(services, model).await {
         if is_foreign {
@@ -107,6 +108,7 @@ pub(crate) async fn fetch(
         }
         return Err(full);
     }
+
     let services = Arc::clone(services);
     let model = model.clone();
     blocking(move || {
@@ -166,6 +168,7 @@ pub(super) fn files(
             projector: None,
         }
     };
+
     let claimed = model.size_bytes;
     match files.size_bytes() {
         found if found == claimed => Ok(files),
@@ -202,6 +205,7 @@ fn check_access(
     {
         return Ok(true);
     }
+
     let is_shared = pin
         .as_ref()
         .is_some_and(|pin| pin.is_public || pin.until_unlisted.is_some());

@@ -46,6 +46,7 @@ impl RequestBody {
         let mut body = Self::parse(
             &read_form(content_type, bytes).map_err(|refusal| invalid(refusal.message))?,
         )?;
+
         // An SDK spreads an object over parts such as `mesh30k[checks][][block]`. Ignoring them
         // would skip the checks.
         if body
@@ -56,6 +57,7 @@ impl RequestBody {
                 "send `{MESH_FIELD}` as one part of the form, with JSON as its text"
             )));
         }
+
         if let Some(options) = body.get::<String>(MESH_FIELD)? {
             body.set(MESH_FIELD, &Self::parse(options.as_bytes())?);
         }

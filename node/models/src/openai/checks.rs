@@ -62,6 +62,7 @@ impl Gateway {
         let attached = self.models.attached().clone();
         let tap = reply.tap();
         let can_block = requested.checks.can_block();
+
         reply.on_end(move |mut summary: Summary| async move {
             let output = tap
                 .take()
@@ -70,6 +71,7 @@ impl Gateway {
             // Without this, the closure would capture only the checks, and not their share of the
             // memory.
             drop(requested);
+
             if let Some(reason) = verdict.blocked {
                 let cost = summary
                     .bill
@@ -82,6 +84,8 @@ impl Gateway {
                     reason + &cost,
                 ));
             }
+
+            // The requester's flags follow those of the model's owner.
             let owners = summary
                 .notes
                 .get("flags")
@@ -97,6 +101,7 @@ impl Gateway {
             }
             Ok(summary)
         });
+
         if can_block {
             reply.finish().await?;
         }

@@ -41,6 +41,7 @@ impl Dropped {
         let Ok(Some(tools)) = body.get::<Vec<RequestBody>>("tools") else {
             return;
         };
+
         let choice = body.value("tool_choice");
         let is_optional = |tool: &RequestBody| {
             let is_chosen = |key: &str| {
@@ -56,6 +57,7 @@ impl Dropped {
         if optional.is_empty() || kept.is_empty() {
             return;
         }
+
         body.set("tools", &kept);
         for tool in optional {
             self.add(&format!(

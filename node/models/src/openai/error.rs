@@ -91,10 +91,12 @@ impl OpenAiError {
             .ok()
             .filter(|status| (400..600).contains(&status.as_u16()));
         let status = status.unwrap_or(StatusCode::BAD_GATEWAY);
+
         let text = String::from_utf8_lossy(body);
         let json = parse_untrusted::<Value>(body).unwrap_or_default();
         let said = json.pointer("/error/message").and_then(Value::as_str);
         let foreign = || format!("the agent answered: {:.FOREIGN_CHARS_MAX$}", text.trim());
+
         Self {
             original: json.is_object().then(|| text.as_ref().into()),
             is_retryable: status.is_server_error() || matches!(status.as_u16(), 408 | 409 | 429),
@@ -147,6 +149,7 @@ impl OpenAiError {
             .and_then(|body| parse_untrusted::<Value>(body.as_bytes()).ok());
         let original = original.filter(|body| body.pointer("/error/message").is_some());
         let mut data = original.unwrap_or_else(|| self.own_body(vendor));
+
         if endpoint == Endpoint::Responses {
             // The specification has the fields at the top level, but the official clients need
             // `error` to raise.
@@ -158,6 +161,7 @@ impl OpenAiError {
                 data: data.to_string(),
             };
         }
+
         data["type"] = "error".into();
         Event {
             name: Some("error".to_owned()),
@@ -186,6 +190,7 @@ impl OpenAiError {
             (Vendor::OpenAi, _) => "server_error",
             (Vendor::Anthropic, _) => "api_error",
         };
+
         let error = json!({ "message": self.message, "type": kind, "param": self.param, "code": self.code, "failure_code": self.failure_code });
         match vendor {
             Vendor::OpenAi => json!({ "error": error }),
@@ -217,6 +222,7 @@ impl From<Failure> for OpenAiError {
             Code::Incomplete | Code::TimedOut => (StatusCode::BAD_GATEWAY, "answer_failed", false),
             Code::Blocked => (StatusCode::UNPROCESSABLE_ENTITY, "output_blocked", false),
         };
+
         Self {
             failure_code: failure.code,
             is_retryable,

@@ -44,6 +44,9 @@ impl Gateway {
     ) -> Result<Response, OpenAiError> {
         let endpoint = request.endpoint;
         let is_stream = request.is_stream();
+
+        // A request that repeats an `Idempotency-Key` gets the recorded answer, and is not paid
+        // again.
         let lookup = headers.get("idempotency-key").map(|key| {
             let hash = Hash::derive(
                 "mesh30k model request",
@@ -63,6 +66,9 @@ impl Gateway {
             Some(Lookup::New(recorder)) => Some(recorder),
             None => None,
         };
+
+        // A stream delays its status only for a while, so that the client's timeout does not fire.
+        // An error within that time keeps its own status.
         let KeepAlive {
             status_wait,
             text: filler,
@@ -74,11 +80,13 @@ impl Gateway {
             Some((&mut pending).await)
         };
         let early = early.transpose()?;
+
         let chosen = early.as_ref().map(model_headers).unwrap_or_default();
         if let Some(recorder) = recorder.as_mut() {
             recorder.headers.clone_from(&chosen);
         }
         let chosen = AppendHeaders(chosen);
+
         let mut reply = match early {
             None => {
                 return Ok(stream_response(
@@ -93,6 +101,8 @@ impl Gateway {
             }
             Some(reply) => reply,
         };
+
+        // The answer is not a stream, so it is sent whole.
         reply.finish().await?;
         let format = reply.format();
         let summary = reply
@@ -103,6 +113,7 @@ impl Gateway {
             recorder.record(&body);
             recorder.finish(format);
         }
+
         Ok((
             chosen,
             summary.map(|value| [(MESH_FIELD, value)]),
@@ -177,6 +188,7 @@ impl Gateway {
 /// `servers` agree on them.
 fn model_object(id: &str, servers: &[&ModelInfo]) -> Value {
     let mut object = json!({ "id": id, "object": "model", "created": 0, "owned_by": MESH_FIELD });
+
     // A request goes to a server whose context is large enough, so the largest one counts.
     if let Some(tokens) = servers
         .iter()
@@ -187,6 +199,7 @@ fn model_object(id: &str, servers: &[&ModelInfo]) -> Value {
         object["max_model_len"] = tokens.into();
         object["context_length"] = tokens.into();
     }
+
     let Some(first) = servers.first() else {
         return object;
     };
@@ -271,6 +284,7 @@ fn events(
             Ok(next) => next,
             Err(error) => return Some((error.event(endpoint).to_string(), None)),
         };
+
         if let Some(recorder) = recorder.as_mut() {
             recorder.record(text.as_bytes());
         }
@@ -282,6 +296,7 @@ fn events(
         };
         Some((text, Some((Ok(reply), recorder))))
     };
+
     pending
         .map(move |reply| stream::unfold(Some((reply, recorder)), step))
         .flatten_stream()
@@ -300,6 +315,7 @@ async fn next_text(
             "the model server does not stream its answers; send `\"stream\": false`",
         ));
     }
+
     let mut text = String::new();
     loop {
         let event = reply
@@ -313,6 +329,7 @@ async fn next_text(
             let bill = reply.finish().await?.to_json();
             return Ok((format!("{text}: {MESH_FIELD} {bill}\n\n{event}"), None));
         }
+
         text.push_str(&event);
         if !reply.has_ready_event() {
             return Ok((text, Some(reply)));

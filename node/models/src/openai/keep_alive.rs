@@ -40,6 +40,7 @@ impl KeepAlive {
             .into_iter()
             .filter_map(timeout)
             .map(|timeout| timeout / 2);
+
         let is_codex =
             header("originator").is_some_and(|name| name.to_ascii_lowercase().starts_with("codex"));
         let text = match endpoint {
@@ -47,6 +48,7 @@ impl KeepAlive {
             Endpoint::Responses if is_codex => CODEX_EVENT,
             _ => COMMENT,
         };
+
         Self {
             status_wait: waits.fold(STATUS_WAIT_MAX, Duration::min),
             text,

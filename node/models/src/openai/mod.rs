@@ -100,6 +100,7 @@ impl Gateway {
                 format!("`thorough` needs the model `{COUNCIL}`"),
             ));
         }
+
         let checks = self.checks_of(&request).await?;
         let mut reply = self.route(request).await?;
         if let Some(checks) = checks {

@@ -34,6 +34,7 @@ impl PlainText {
             "mesh30k answer id",
             &[&now_ms.to_le_bytes(), &count.to_le_bytes()],
         );
+
         Self {
             is_chat: request.endpoint == Endpoint::Chat,
             id: format!("{:.32}", id.to_string()),
@@ -88,6 +89,7 @@ impl PlainText {
     /// Returns the events after the text.
     pub(super) fn end(&mut self, usage: Usage) -> Vec<Event> {
         let mut events = Vec::from_iter(self.take(self.partial.len()));
+
         if self.is_chat {
             events.push(self.chunk(&json!({}), Some(self.finish_reason(usage))));
             let usage = self.streams_usage.then(|| {
@@ -102,6 +104,7 @@ impl PlainText {
             );
             return events;
         }
+
         let status = self.status(usage);
         let response = self.response(Some(usage));
         events.extend([

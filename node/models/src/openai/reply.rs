@@ -121,6 +121,7 @@ impl Reply {
         let product = request.endpoint.info().product;
         let mut reply = Self::default();
         reply.summary.settle(&answer);
+
         match head.format {
             _ if !head.is_success() => {
                 return Err(OpenAiError::of_server(
@@ -155,6 +156,7 @@ impl Reply {
             Format::Json | Format::Text | Format::Audio(_) => {
                 let bytes = read_all(&mut answer).await?;
                 reply.summary.settle(&answer);
+
                 let is_list = bytes.trim_ascii_start().starts_with(b"[");
                 match head.format {
                     Format::Text if product == Product::Answer => {
@@ -321,6 +323,7 @@ impl Reply {
         if let Some(failure) = &self.failure {
             return Err(failure.clone());
         }
+
         let step = if let Some((answer, decoder)) = self.source.take() {
             self.read_chunk(answer, decoder).await
         } else if let Some(mut events) = self.composed.take() {
@@ -335,6 +338,7 @@ impl Reply {
         } else {
             return Ok(false);
         };
+
         // Tokens have been paid for, so a retry would pay again.
         self.failure = self
             .failure
@@ -355,6 +359,7 @@ impl Reply {
         let chunk = answer.next().await;
         self.summary.settle(&answer);
         let chunk = chunk?;
+
         self.accept(match (&mut decoder, &chunk) {
             (Decoder::Events(parser), Some(bytes)) => {
                 let events: Result<Vec<_>, _> = parser.feed(bytes).into_iter().collect();
@@ -364,6 +369,7 @@ impl Reply {
             (Decoder::Plain(plain), Some(bytes)) => Vec::from_iter(plain.feed(bytes)),
             (Decoder::Plain(plain), None) => plain.end(answer.bill().usage),
         });
+
         if chunk.is_some() {
             self.source = self.failure.is_none().then_some((answer, decoder));
         } else if self.last.is_none() && !self.summary.completion.is_finished() {
@@ -379,11 +385,13 @@ impl Reply {
             if self.last.is_some() || self.failure.is_some() {
                 return;
             }
+
             let payload = Payload::of_event(&event);
             self.summary.completion.read(&payload);
-            self.tap
-                .iter()
-                .for_each(|tap| tap.feed(event.to_string().as_bytes()));
+            if let Some(tap) = &self.tap {
+                tap.feed(event.to_string().as_bytes());
+            }
+
             match payload.ending() {
                 Some(Ending::Failed) => {
                     let body = payload
@@ -413,6 +421,7 @@ impl Reply {
             let json: Value = serde_json::from_slice(bytes).map_err(malformed)?;
             self.summary.completion.read(&json.into());
         }
+
         // The model server must not be able to forge the bill.
         whole.remove(MESH_FIELD);
         self.whole = Some(Whole::Object(whole));

@@ -138,6 +138,7 @@ impl Request {
         }
         let body = self.body.to_bytes_without(MESH_FIELD);
         check_request(self.endpoint, &body)?;
+
         Ok(ModelCall {
             model: self.model()?,
             host: self.option("host")?,
@@ -180,12 +181,14 @@ impl Request {
         if let Some(key) = self.body.raw("prompt_cache_key") {
             return Some(hash(&[key.get().as_bytes()]));
         }
+
         let mut messages = self.body.value(self.endpoint.info().history_field?);
         let messages = messages.as_array_mut()?;
         let first = messages
             .iter()
             .position(|message| message.get("role").is_some_and(|role| role == "user"))?;
         messages.truncate(first.saturating_add(1));
+
         // Anthropic's clients move this mark to the latest message in each turn.
         let blocks = messages
             .iter_mut()
@@ -194,6 +197,7 @@ impl Request {
         for block in blocks.filter_map(Value::as_object_mut) {
             block.remove("cache_control");
         }
+
         messages.push(self.body.value("instructions"));
         Some(hash(&[Value::from(std::mem::take(messages))
             .to_string()

@@ -265,6 +265,7 @@ pub(super) fn validate(score: &Score) -> Result<(), Failure> {
             score.answers.len()
         )));
     }
+
     if agent_name_of(&score.model).is_err() {
         return Err(Failure::invalid(format!(
             "`{:.80}` is not a valid model name",

@@ -86,6 +86,7 @@ impl TokenCache {
         if kind != ModelKind::Chat || cache_tokens / context_tokens.max(1) >= u32::from(slots) {
             return None;
         }
+
         let parsed = Arc::clone(offer);
         let tokens =
             match blocking(move || demand(endpoint_of(&parsed), &request_of(&parsed))).await {
@@ -99,6 +100,7 @@ impl TokenCache {
                 Demand::Context => context_tokens,
                 Demand::WholeCache => cache_tokens,
             };
+
         tracing::debug!(
             tokens,
             free = self.free.available_permits(),
@@ -132,6 +134,7 @@ impl TokenCache {
                 .try_acquire_many_owned(context_tokens)
                 .ok()?,
         ));
+
         let cache = Arc::clone(self);
         let offer = Arc::clone(offer);
         let weak = Arc::downgrade(&held);
@@ -174,6 +177,7 @@ impl TokenCache {
                 .as_array()
                 .map(|tokens| tokens.len() as u64)
         };
+
         let tokens = match endpoint {
             // The server gets nothing that the node would refuse to pass on.
             _ if check_request(endpoint, body).is_err() => None,
@@ -205,6 +209,7 @@ fn demand(endpoint: Endpoint, request: &Value) -> Demand {
     if !info.product.has_tokens() {
         return Demand::Nothing;
     }
+
     let field = |name: &str| request.get(name).filter(|value| !value.is_null());
     let has_choices = CHOICES_FIELDS
         .into_iter()
@@ -213,6 +218,7 @@ fn demand(endpoint: Endpoint, request: &Value) -> Demand {
     if has_choices || field("prompt").is_some_and(|prompt| !prompt.is_string()) {
         return Demand::WholeCache;
     }
+
     // Whichever limit the server obeys, the largest covers it. A negative one stands for no limit.
     let limits = info
         .limit_fields

@@ -85,6 +85,7 @@ pub fn check_arguments(
     let ignored = arguments
         .extract_if(.., |word| KIND_OPTIONS.contains(&word.as_str()))
         .collect();
+
     if arguments
         .windows(2)
         .any(|pair| pair == ["--pooling", "rank"])
@@ -95,6 +96,7 @@ pub fn check_arguments(
             advice,
         });
     }
+
     // llama.cpp reads `_` as `-`. A negative number is a value.
     let options = arguments
         .iter()
@@ -106,6 +108,7 @@ pub fn check_arguments(
         {
             return Err(ArgumentError::Reserved { option, advice });
         }
+
         let is_for_machine = MACHINE_OPTIONS
             .iter()
             .any(|start| option.starts_with(start))

@@ -52,13 +52,8 @@ pub(super) fn confine(
         .chain([data_dir])
         .flat_map(Path::canonicalize)
         .collect();
-    let holds_private = |path: &Path| {
-        path.canonicalize().is_ok_and(|real| {
-            private
-                .iter()
-                .any(|private_dir| private_dir.starts_with(&real))
-        })
-    };
+
+    // Grant the installation, unless that would also expose the home or the data directory.
     let programs = programs_behind(
         Path::new(command.get_program()),
         &llama.folders("PATH"),
@@ -69,8 +64,10 @@ pub(super) fn confine(
         .flat_map(|program| installation_of(program))
         .collect();
     readable.extend(llama.folders("LD_LIBRARY_PATH"));
-    readable.retain(|path| !holds_private(path));
+    readable.retain(|path| !contains_any(path, &private));
     readable.append(&mut grants.readable);
+
+    // Grant the paths that the owner's arguments name.
     let mut writable = Vec::new();
     for pair in llama.arguments.windows(2) {
         let path = llama.directory.join(&pair[1]);
@@ -97,7 +94,8 @@ pub(super) fn confine(
                 continue;
             }
         };
-        if holds_private(&path) {
+
+        if contains_any(&path, &private) {
             let option = &pair[0];
             return Err(Failure::failed(format!(
                 "{option} contains the home or data directory; name another directory"
@@ -105,12 +103,14 @@ pub(super) fn confine(
         }
         list.push(path);
     }
+
     let inherited = env::vars_os().filter(|(name, _)| {
         INHERITED
             .iter()
             .any(|start| name.to_string_lossy().starts_with(*start))
     });
     command.env_clear().envs(inherited);
+
     let grants = Grants {
         readable,
         writable,
@@ -122,6 +122,12 @@ pub(super) fn confine(
             "cannot confine llama.cpp: {error}; see `mesh30k model serve --unconfined`"
         ))
     })
+}
+
+/// Returns whether `path` is one of `dirs`, or an ancestor of one. `dirs` must be canonical.
+fn contains_any(path: &Path, dirs: &[PathBuf]) -> bool {
+    path.canonicalize()
+        .is_ok_and(|real| dirs.iter().any(|dir| dir.starts_with(&real)))
 }
 
 /// Returns the real path of `program`. For a script, adds its interpreter and the programs that it
@@ -147,6 +153,7 @@ fn programs_behind(program: &Path, search_path: &[PathBuf], home: Option<&Path>)
                     .find(|path| is_executable(path)),
             );
         }
+
         let script = script
             .replace("${HOME}", "~")
             .replace("$HOME", "~")
@@ -158,6 +165,7 @@ fn programs_behind(program: &Path, search_path: &[PathBuf], home: Option<&Path>)
         let words = script.split([' ', '\t', '\n', '=', ';']).map(expand);
         programs.extend(words.filter(|path| path.is_absolute() && is_executable(path)));
     }
+
     programs
         .iter()
         .flat_map(|path| path.canonicalize())

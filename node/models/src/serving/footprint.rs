@@ -121,6 +121,7 @@ impl Sizer<'_> {
         if layers == 0 {
             return Err(Failure::failed("its file does not list any layers"));
         }
+
         let mut shapes = Vec::new();
         for layout in layouts(&self.files.header, self.options, self.slots) {
             let missing =
@@ -130,6 +131,7 @@ impl Sizer<'_> {
                 compute_bytes,
                 ..
             } = self.estimate(layout).ok_or_else(missing)?;
+
             let shape = Shape {
                 layers,
                 layer_bytes: layer_tensor_bytes
@@ -155,6 +157,7 @@ impl Sizer<'_> {
             files,
             ..
         } = self;
+
         // If it cannot be confined, the start of the server says why.
         let mut command = llama
             .command(
@@ -178,6 +181,7 @@ impl Sizer<'_> {
         command
             .env("CUDA_VISIBLE_DEVICES", "")
             .env("ROCR_VISIBLE_DEVICES", "");
+
         // Each line has a device, and the three sizes in MiB.
         let mut totals = [0_u64; 3];
         for line in output_of(command)?.lines() {
@@ -188,8 +192,11 @@ impl Sizer<'_> {
                 *total = total.saturating_add(mib.saturating_mul(MIB));
             }
         }
-        let [weights_bytes, cache_bytes, compute_bytes] =
-            Some(totals).filter(|totals| *totals != [0; 3])?;
+        if totals == [0; 3] {
+            return None;
+        }
+
+        let [weights_bytes, cache_bytes, compute_bytes] = totals;
         let weights_bytes = weights_bytes
             .saturating_add(files.projector_bytes)
             .max(files.size_bytes);
@@ -215,6 +222,7 @@ fn layouts(header: &Header, options: &ModelOptions, slots: u16) -> Vec<Layout> {
         .chain(options.cache_tokens)
         .min()
         .unwrap_or(u32::MAX);
+
     let mut sizes: Vec<u32> = match options.context_tokens {
         // llama.cpp cannot exceed the model's training, unless the owner's arguments change that.
         Some(tokens) if !options.arguments.is_empty() => vec![tokens],
@@ -225,6 +233,7 @@ fn layouts(header: &Header, options: &ModelOptions, slots: u16) -> Vec<Layout> {
             .collect(),
     };
     sizes.dedup();
+
     let layout = |context_tokens: u32| {
         let cache_tokens = match kind {
             ModelKind::Chat => context_tokens.max(options.cache_tokens.unwrap_or(0)),
@@ -253,6 +262,7 @@ fn choose(
         layout,
         memory_bytes: estimate.total_bytes(),
     };
+
     let mut smallest = None;
     for &limit_bytes in limits_bytes {
         for &layout in layouts {
@@ -261,6 +271,8 @@ fn choose(
                 smallest = Some(footprint(layout, needed));
                 continue;
             }
+
+            // This layout fits. Spare memory may still buy a cache for more contexts.
             let larger = with_more_contexts(layout, needed, limit_bytes).filter(|_| may_grow);
             let larger = larger.and_then(|layout| Some(footprint(layout, estimate(layout)?)));
             return larger

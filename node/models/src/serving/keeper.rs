@@ -99,6 +99,7 @@ pub(super) async fn run(shared: &Arc<Shared>, model: &Arc<ServedModel>) {
     while let Some(spec) = model.spec() {
         let room = shared.room(&spec).await;
         let listing = spec.listing.clone();
+
         Keeper {
             shared: Arc::clone(shared),
             model: Arc::clone(model),
@@ -125,21 +126,25 @@ impl Keeper {
         let wanted = || {
             model.until(|state| !state.is_current(&spec) || state.residency.wants_load(monotonic()))
         };
+
         tokio::select! {
             () = self.report_before_load() => {}
             () = wanted() => {}
         }
+
         loop {
             wanted().await;
             if !model.read(|state| state.is_current(&spec)) {
                 return;
             }
+
             let Ok(turn) = model.turn.try_lock() else {
                 let reason =
                     Failure::busy("the host holds a part of this model for another member");
                 model.change(|state| state.residency.on_no_room(reason, monotonic()));
                 continue;
             };
+
             let loaded = tokio::select! {
                 biased;
                 () = outdated() => return,
@@ -156,6 +161,7 @@ impl Keeper {
                     }
                 }
             }
+
             model.report(&spec, |report| {
                 if report.state != ModelState::Lending {
                     report.state = ModelState::Unloaded;
@@ -179,6 +185,7 @@ impl Keeper {
             }
             return;
         }
+
         // Nothing reserves memory for the estimator, so the models take turns.
         let shared = Arc::clone(&self.shared);
         let _turn = shared.sizing.lock().await;
@@ -194,6 +201,7 @@ impl Keeper {
         let services = Arc::clone(&self.shared.services);
         let spec = Arc::clone(&self.spec);
         let files = Arc::new(blocking(move || LocalFiles::of(&services, &spec.listing)).await?);
+
         // Only the file can make a model a reranker. Otherwise llama.cpp answers with zeros or with
         // meaningless scores.
         let stated = files.header.kind();
@@ -209,6 +217,7 @@ impl Keeper {
                 kind.with_article()
             )));
         }
+
         let limits_bytes = self.room.limits_bytes();
         let footprint = match self.footprint {
             Some(footprint) => footprint,
@@ -218,6 +227,7 @@ impl Keeper {
             }
         };
         self.footprint = Some(footprint);
+
         self.model.report(&self.spec, |report| {
             report.kind = Some(footprint.layout.kind);
             report.context_tokens = report
@@ -256,12 +266,14 @@ impl Keeper {
     /// Fetches the files, waits for memory and starts the server. Returns `None` if all requests
     /// leave during the wait.
     async fn load(&mut self) -> Result<Option<Loaded>, Failure> {
+        tracing::debug!(model = self.model.name, "loading a model for a request");
         self.set_state(ModelState::Loading);
         // The memory of the GPUs may have been unknown.
         let room = self.shared.room(&self.spec).await;
         if std::mem::replace(&mut self.room, room) != room {
             self.footprint = None;
         }
+
         // Find out before a long download whether the model can fit.
         self.lenders_for(self.spec.listing.size_bytes).await?;
         let catalog = self.shared.calls.catalog();
@@ -282,6 +294,8 @@ impl Keeper {
 
         let mut needs = self.room.needs(memory_bytes);
         let mut split = None;
+
+        // A model that does not fit here borrows the rest of its memory from other members.
         if let Some(lenders) = self.lenders_for(memory_bytes).await? {
             let shapes = self.size(&files, |sizer| sizer.shapes()).await;
             let borrowed = async { lenders.borrow(&shapes?).await }.await;
@@ -293,6 +307,7 @@ impl Keeper {
             };
             split = Some(borrowed);
         }
+
         let Some(reservation) = self.reserve(needs, split.as_ref()).await? else {
             return Ok(None);
         };
@@ -302,6 +317,8 @@ impl Keeper {
             .start(&files, layout, needs, &reservation, split.as_ref())
             .await?;
         let loaded = self.await_loaded(server, &files, split.is_some()).await;
+
+        // The loss of a part explains a failed load, so it is reported first.
         if let Some(split) = split
             .as_ref()
             .filter(|split| split.standing() == Standing::Lost)
@@ -311,6 +328,7 @@ impl Keeper {
                 "parts of it were on {lenders}, and a member has stopped holding its part"
             )));
         }
+
         let (process, mut found) = loaded?;
         found.facts.kind = Some(layout.kind);
         let load_ms = monotonic().since_ms(begun);
@@ -361,13 +379,20 @@ impl Keeper {
                 .machine
                 .reserve_model(self.model.agent_name, needs),
         );
+
         let reserved = match reserved.as_mut().now_or_never() {
             Some(reserved) => reserved,
             None => {
+                tracing::debug!(
+                    model = self.model.name,
+                    memory_bytes = needs.memory_bytes,
+                    "a model waits for memory"
+                );
                 self.set_state(ModelState::Waiting);
                 self.model
                     .log
                     .note(&format!("waiting for {}", describe_needs(needs)));
+
                 // Two members that have borrowed from each other must not both wait for the memory
                 // that they have lent.
                 let recalled = async {
@@ -385,13 +410,13 @@ impl Keeper {
                 }
             }
         };
+
         self.set_state(ModelState::Loading);
         // Only a model that can never fit is at fault. A drain ends.
-        let as_no_room = |failure: Failure| match failure.code {
+        reserved.map(Some).map_err(|failure| match failure.code {
             FailureCode::Declined => failure,
             _ => Failure::busy(failure.to_string()),
-        };
-        reserved.map(Some).map_err(as_no_room)
+        })
     }
 
     async fn start(
@@ -412,6 +437,7 @@ impl Keeper {
             layout.cache_tokens,
             describe_needs(needs)
         ));
+
         let mut variables = reservation.variables();
         if split.is_none()
             && self
@@ -422,6 +448,7 @@ impl Keeper {
             // 1 GiB of the card free.
             variables.insert("LLAMA_ARG_N_GPU_LAYERS".to_owned(), "999".to_owned());
         }
+
         let remote = split.map(|split| split.remote.clone());
         let shared = Arc::clone(&self.shared);
         let spec = Arc::clone(&self.spec);
@@ -459,6 +486,7 @@ impl Keeper {
         };
         let limit =
             SpanMs(LOAD_START_MS.min(self.shared.timeout().0) + files.size_bytes / bytes_per_ms);
+
         let address = Address::new(&url, None);
         // A confined server's port takes connections before the server answers them.
         let is_healthy = || {
@@ -470,6 +498,7 @@ impl Keeper {
                 sleep(LOADING_CHECK).await;
             }
         };
+
         let exited = tokio::select! {
             () = healthy => {
                 let name = self.model.name.clone();
@@ -479,6 +508,7 @@ impl Keeper {
             status = exit_of(&mut process) => Some(status),
             () = sleep(Duration::from_millis(limit.0)) => None,
         };
+
         blocking(move || process.stop()).await;
         let cause = cause_in(&self.model.log.keep_last_output(), &files.model);
         Err(Failure::failed(match exited {
@@ -504,6 +534,7 @@ impl Keeper {
         let server = self.publish(&found, layout, load_ms, split.as_ref());
         metrics.starts.inc();
         self.shared.count_loaded();
+
         let end = tokio::select! {
             biased;
             status = exit_of(&mut process) => Err(Crash::Exited(status)),
@@ -511,9 +542,11 @@ impl Keeper {
             () = watch_health(found) => Err(Crash::Hung),
             silence = self.watch_answers(&server) => Err(Crash::Silent(silence)),
         };
+
         model.change(|state| state.residency.drain());
         blocking(move || process.stop()).await;
         drop((split, reservation));
+
         match end {
             Ok(reason) => {
                 metrics
@@ -528,6 +561,7 @@ impl Keeper {
                 model.log.on_crashed(&how.to_string());
             }
         }
+
         model.change(|state| {
             state.is_awaited = false;
             state.residency.on_stopped();
@@ -555,6 +589,7 @@ impl Keeper {
             lenders: split.map(|split| split.lenders.clone()),
             timeouts: Notify::new(),
         });
+
         tracing::info!(model = self.model.name, load_ms, "loaded a model");
         self.model
             .log
@@ -565,6 +600,7 @@ impl Keeper {
             report.parameters = facts.parameters.or(report.parameters);
             report.abilities = facts.abilities;
         });
+
         self.model.change(|state| {
             state
                 .residency
@@ -615,6 +651,7 @@ impl Keeper {
                     lenders: split.lenders.clone(),
                 });
             }
+
             let pressure = if standing == Standing::Recalled {
                 Pressure::Recalled
             } else {
@@ -622,9 +659,15 @@ impl Keeper {
             };
             self.model
                 .change(|state| state.is_awaited = pressure == Pressure::Awaited);
+
             if reason.is_none() {
                 reason = self.reason_to_unload(pressure, monotonic());
-                if reason.is_some() {
+                if let Some(reason) = &reason {
+                    tracing::debug!(
+                        model = self.model.name,
+                        %reason,
+                        "draining a model to unload it"
+                    );
                     self.model.change(|state| state.residency.drain());
                 }
             }
@@ -652,14 +695,21 @@ impl Keeper {
     fn on_failed(&self, failure: &Failure) {
         let reason = failure.clone().context("cannot load the model");
         self.model.log.note(&reason.to_string());
+
         let is_no_room = failure.code == FailureCode::Busy;
         if is_no_room {
+            tracing::debug!(
+                model = self.model.name,
+                reason = %failure,
+                "there is no room to load a model"
+            );
             self.set_state(ModelState::Unloaded);
         } else {
             tracing::warn!(model = self.model.name, %failure, "cannot load a model");
             self.shared.services.metrics.models.failed_loads.inc();
             self.report_failing(failure);
         }
+
         self.model.change(|state| match is_no_room {
             _ if !state.is_current(&self.spec) => {}
             true => state.residency.on_no_room(reason, monotonic()),

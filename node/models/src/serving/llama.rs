@@ -84,6 +84,7 @@ impl RemoteLayers {
             u64::from(self.parts[index].1) + u64::from(index + 1 == self.parts.len())
         };
         let all_layers: u64 = (0..self.parts.len()).map(layers).sum();
+
         command
             .arg("--rpc")
             .arg(list(&|index: usize| format!("127.0.0.1:{}", index + 1)));
@@ -178,6 +179,7 @@ impl Llama {
             };
             confine(&mut command, self, data_dir, grants)?;
         }
+
         // Unlike options, variables do not stop a program or a version that does not know them.
         command
             .env_remove(EMBEDDINGS_VARIABLE)
@@ -185,6 +187,7 @@ impl Llama {
             .env_remove(POOLING_VARIABLE);
         command.env("LLAMA_ARG_CTX_SIZE", layout.cache_tokens.to_string());
         command.env("LLAMA_ARG_N_PARALLEL", layout.slots.to_string());
+
         match layout.kind {
             // The slots share the cache, and the node admits requests by their tokens.
             ModelKind::Chat => command.env("LLAMA_ARG_KV_UNIFIED", "1"),
@@ -240,6 +243,7 @@ impl Llama {
                 .take_if(|_| call == SocketCall::Bind)
                 .ok_or_else(|| io::ErrorKind::PermissionDenied.into())
         });
+
         let grants = Grants {
             memory_bytes_max: Some(limit_bytes),
             sockets: Some(sockets),
@@ -254,6 +258,7 @@ impl Llama {
             data_dir,
             grants,
         )?;
+
         // By default it may choose a BLAS device, which cannot run a model.
         command.env_clear().args(["--device", "CPU"]);
         Ok(self.prepare(command))
@@ -292,6 +297,7 @@ impl Llama {
         getrandom::fill(&mut secret)
             .map_err(|error| Failure::failed(format!("cannot create an API key: {error}")))?;
         let key = hex::encode(secret);
+
         let (address, sockets) = server_sockets(remote.clone())?;
         let mut command = self.command(&self.program, data_dir, files, layout, Some(sockets))?;
         // A request may fill a shared cache up to the context of the model's training, so that
@@ -303,6 +309,7 @@ impl Llama {
             );
             command.args(["--override-kv", &field]);
         }
+
         command
             .args(&self.arguments)
             .arg("--model")
@@ -314,6 +321,7 @@ impl Llama {
         if let Some(remote) = remote {
             remote.add_arguments(&mut command);
         }
+
         // Other users can read the arguments of a process, but not its environment.
         command
             .args(["--port", &address.port().to_string()])
@@ -321,6 +329,7 @@ impl Llama {
         // By default, the server keeps up to 8 GiB of earlier prompts beside those in its slots.
         // Nothing reserves that.
         command.env("LLAMA_ARG_CACHE_RAM", "0").envs(variables);
+
         let process = Process::spawn(command, log).map_err(|error| {
             Failure::failed(format!("cannot start {}: {error}", self.program.display()))
         })?;
@@ -339,6 +348,7 @@ fn server_sockets(remote: Option<RemoteLayers>) -> io::Result<(SocketAddr, Socke
     let socket = TcpStream::from(OwnedFd::from(TcpListener::bind((Ipv4Addr::LOCALHOST, 0))?));
     socket.set_nodelay(true)?;
     let address = socket.local_addr()?;
+
     let mut listener = Some(OwnedFd::from(socket));
     let sockets: SocketSource = Box::new(move |call| match call {
         SocketCall::Bind => listener

@@ -133,9 +133,11 @@ impl Serving {
             sizing: tokio::sync::Mutex::default(),
             can_use_gpus: tokio::sync::Mutex::default(),
         });
+
         if shared.has_members() {
             split::start_lending(&shared);
         }
+
         spawn_restarted("model-service", Arc::clone(&shared), |shared| {
             Box::pin(async {
                 _ = shared
@@ -161,6 +163,7 @@ impl Serving {
             *shared.settings.lock() = Ok(Arc::new(
                 settings.map_err(|error| Failure::failed(error.to_string()))?,
             ));
+
             // The owner may have repaired or replaced llama.cpp.
             *shared.can_use_gpus.lock().await = None;
             for model in shared.models() {
@@ -190,6 +193,7 @@ impl Serving {
     /// Fails if the model is not served here, or is just being loaded.
     pub async fn unload(&self, name: AgentName) -> Result<bool, Failure> {
         let model = self.0.find(name)?;
+
         if model.read(|state| {
             matches!(
                 state.report.state,
@@ -201,6 +205,7 @@ impl Serving {
                 model.name
             )));
         }
+
         model.change(|state| state.residency.drain());
         let is_leaving = |usage| matches!(usage, Some(Usage::Draining | Usage::Stopping));
         let unloaded = model.until(|state| !is_leaving(state.residency.usage(monotonic())));
@@ -235,6 +240,7 @@ impl Serving {
             ));
             findings.push(finding.with_remedy("repair the file, and restart the node"));
         }
+
         let settings = self.0.settings();
         for model in self.0.models() {
             let has_options = settings
@@ -250,6 +256,7 @@ impl Serving {
                     "give them again with `mesh30k model set {name}`, or run it with --reset"
                 )));
             }
+
             if let Some(age_ms @ ..CRASH_REPORT_MS) =
                 model.log.crashed_at().map(|at| now().since_ms(at))
             {
@@ -283,6 +290,7 @@ impl Shared {
             if let Err(failure) = scanned.await {
                 tracing::error!(rate_limited = true, %failure, "cannot update the models of this node");
             }
+
             sleep(SCAN_PAUSE_MIN).await;
             drop(timeout(SCAN_PAUSE_MAX, finals.changed()).await);
         }
@@ -294,6 +302,7 @@ impl Shared {
         for model in self.models() {
             self.refresh(&model);
         }
+
         let mut rows = Vec::new();
         for name in self.selected_names()? {
             let Some(spec) = self.spec_of(&name)? else {
@@ -313,10 +322,12 @@ impl Shared {
                     "cannot serve a model"
                 );
             }
+
             if !is_candidate {
                 rows.push(ServedModelRow { name, failure });
             }
         }
+
         // The node remembers its agents across a restart, also those of models that were removed
         // meanwhile.
         let attached = &self.services.attached;
@@ -362,6 +373,7 @@ impl Shared {
         let Some(service) = &settings.service else {
             return Ok(None);
         };
+
         let listing = match service.listings.get(name) {
             Some(id) => {
                 let record = self
@@ -382,6 +394,7 @@ impl Shared {
         let Some(listing) = listing.filter(|listing| listing.name == name) else {
             return Ok(None);
         };
+
         let is_chosen =
             service.listings.contains_key(name) || listing.seller == self.services.account();
         let options = settings
@@ -390,9 +403,11 @@ impl Shared {
             .cloned()
             .unwrap_or_default()
             .for_file(listing.blob.hash);
+
         let mut llama = service.llama.clone();
         llama.arguments.extend_from_slice(&options.arguments);
         llama.directory = options.directory.clone().unwrap_or(llama.directory);
+
         Ok(Some(Spec {
             listing,
             trust: if is_chosen {
@@ -431,6 +446,7 @@ impl Shared {
         let Some(declared) = self.declaration(name, &spec) else {
             return Ok(());
         };
+
         let refused = |error: AttachError| Failure::failed(error.to_string());
         if let Ok(model) = self.find(name) {
             if model.spec().is_some() {
@@ -449,6 +465,7 @@ impl Shared {
             let busy = |_| Failure::busy("its previous server is still finishing its requests");
             timeout(SCAN_PAUSE_MAX, has_left).await.map_err(busy)?;
         }
+
         // New listings never take the place of an attached model.
         if self
             .models()
@@ -467,6 +484,7 @@ impl Shared {
                 "a saved agent is named {name}; run `mesh30k agent detach {name}`"
             )));
         }
+
         let answer = self.agents.attach(declared).await.map_err(refused)?;
         let log = self.logs.lock().remove(name.as_str()).unwrap_or_default();
         self.logs.lock().insert(name.to_string(), log.clone());
@@ -480,6 +498,7 @@ impl Shared {
             attached,
         ));
         self.models.lock().insert(name, Arc::clone(&model));
+
         spawn_restarted(
             "model-keeper",
             (Arc::clone(self), model),
@@ -537,12 +556,14 @@ impl Shared {
             model.close();
             std::future::pending().await
         };
+
         let keeper = async {
             Box::pin(keeper::run(self, model)).await;
             model.log.note(
                 "no longer served, because its listing was closed, its file is denied, or the \
                  settings no longer select it",
             );
+
             // The last answers are complete, but the host has yet to collect them from the agent.
             let collected = async {
                 while self.services.running.queue_depth(model.agent) > 0 {
@@ -551,10 +572,12 @@ impl Shared {
             };
             drop(timeout(COLLECT_WAIT, collected).await);
         };
+
         tokio::select! {
             () = keeper => {}
             () = worker => {}
         }
+
         if let Err(error) = self.agents.detach_token(&model.token).await {
             tracing::error!(model = model.name, %error, "cannot detach the agent of a model");
         }

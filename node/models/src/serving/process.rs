@@ -44,6 +44,7 @@ impl Process {
         let (sender, started) = sync_channel(1);
         let (copying, output) = sync_channel(0);
         let (parent, released) = sync_channel(0);
+
         // The kernel kills the server when the thread that started it ends. So that must not be a
         // thread of a pool, and must outlast a server that closes its output.
         critical_thread("model-server", move |_| {
@@ -55,6 +56,7 @@ impl Process {
             drop(copying);
             let _ = released.recv();
         })?;
+
         let (child, command) = started.recv().map_err(io::Error::other)??;
         Ok(Self {
             id: child.id(),
@@ -130,6 +132,7 @@ pub(super) fn output_of(mut command: Command) -> Option<String> {
         .stderr(Stdio::null())
         .spawn()
         .ok()?;
+
     let begun = monotonic();
     // The standard library cannot wait for a process with a timeout.
     while matches!(child.try_wait(), Ok(None)) && monotonic().since_ms(begun) < QUERY_TIMEOUT_MS {
@@ -138,6 +141,7 @@ pub(super) fn output_of(mut command: Command) -> Option<String> {
     drop(child.kill());
     // This kills what a confined program has left running.
     drop(command);
+
     child.wait().ok().filter(ExitStatus::success)?;
     let mut text = String::new();
     child

@@ -144,6 +144,7 @@ impl Request {
         self.model.change(|state| state.residency.enter());
         let _entered = Undo(&self.model, |state| state.residency.leave(monotonic()));
         let mut may_repeat = true;
+
         loop {
             let server = self.await_server().await?;
             let running = Undo(&self.model, |state| state.residency.finish());
@@ -153,6 +154,7 @@ impl Request {
                 Ok(done) => return Ok(done),
                 Err(failure) => failure,
             };
+
             let can_repeat =
                 may_repeat && failure.retry && !has_sent && !self.abandoned.is_cancelled();
             let is_gone = |state: &State| {

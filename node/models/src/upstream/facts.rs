@@ -35,6 +35,7 @@ impl Facts {
                 .filter_map(Value::as_str);
             words.skip_while(|word| *word != option).nth(1)
         };
+
         let state = match entry["status"]["value"].as_str() {
             Some("loading") => ModelState::Loading,
             Some("unloaded") => ModelState::Unloaded,
@@ -53,6 +54,7 @@ impl Facts {
         } else {
             None
         };
+
         Self {
             state,
             kind,

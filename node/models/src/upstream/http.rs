@@ -158,6 +158,7 @@ impl Upstream {
         let idle = self.idle.lock().pop();
         let is_reused = idle.is_some();
         let http = idle.unwrap_or_else(|| self.address.client(None));
+
         let progress = Mutex::new(Progress::Asked(monotonic()));
         let mut timed_sink = |head: Head, bytes: &[u8]| {
             // A server can refuse a request or count its tokens although its model hangs.
@@ -169,6 +170,8 @@ impl Upstream {
             *progress.lock() = Progress::Resumed(monotonic());
             result
         };
+
+        // The request blocks this thread, so a watchdog thread closes its connection if necessary.
         let (result, verdict) = thread::scope(|scope| {
             let (running, ended) = sync_channel::<()>(0);
             let http = &http;
@@ -185,11 +188,13 @@ impl Upstream {
                 }
                 None
             });
+
             let answer = self.send(http, is_reused, endpoint, body);
             let result = answer.and_then(|answer| self.read(answer, &mut timed_sink));
             drop(running);
             (result, watchdog.join().ok().flatten())
         });
+
         match verdict {
             Some(failure) => Err(failure),
             None => result.inspect(|()| self.idle.lock().push(http)),
@@ -209,6 +214,7 @@ impl Upstream {
         } else {
             "application/json"
         };
+
         let send = || {
             let request = self
                 .address
@@ -221,6 +227,7 @@ impl Upstream {
                 Vendor::OpenAi => request.send(body),
             }
         };
+
         let answer = match send() {
             // The server may have closed the kept-alive connection just as the request went out.
             Err(ureq::Error::Io(_)) if is_reused => send(),
@@ -240,6 +247,7 @@ impl Upstream {
                 head.status
             )));
         }
+
         let broken = |error: &dyn std::fmt::Display| {
             FailRequest::retryable(format!(
                 "the connection to the model server broke in mid-answer: {error}"
@@ -259,6 +267,7 @@ impl Upstream {
                     .as_bytes(),
             );
         }
+
         let mut reader = body.into_reader();
         let mut buffer = vec![0; CHUNK_BYTES_MAX];
         let mut stream_end = StreamEnd::new();
@@ -276,11 +285,13 @@ impl Upstream {
                     "the answer exceeds the limit of {ANSWER_BYTES_MAX} bytes"
                 )));
             }
+
             sink(head, bytes)?;
             if head.format == Format::Events {
                 stream_end.feed(bytes);
             }
         }
+
         match total {
             0 if !head.is_success() => sink(head, &[]),
             0 => Err(FailRequest::retryable(

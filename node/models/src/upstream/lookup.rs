@@ -55,8 +55,11 @@ impl Found {
         server: Option<&str>,
         api_key: Option<&str>,
     ) -> Result<Self, LookupError> {
-        let defaults = || DEFAULT_SERVERS.map(|url| Address::new(url, None)).to_vec();
-        let addresses = server.map_or_else(defaults, |url| vec![Address::new(url, api_key)]);
+        let addresses = match server {
+            Some(url) => vec![Address::new(url, api_key)],
+            None => DEFAULT_SERVERS.map(|url| Address::new(url, None)).to_vec(),
+        };
+
         let mut models = Vec::new();
         let mut problems = Vec::new();
         for address in &addresses {
@@ -65,6 +68,7 @@ impl Found {
                 Err(error) => problems.push(error.0),
             }
         }
+
         let problems = problems.join("; ");
         if models.is_empty() {
             let hint = if server.is_none() {
@@ -74,6 +78,7 @@ impl Found {
             };
             return Err(LookupError(format!("{problems}{hint}")));
         }
+
         let ids: Vec<_> = models
             .iter()
             .map(|(_, entry)| entry["id"].as_str().unwrap_or_default())
@@ -86,6 +91,7 @@ impl Found {
             }
         };
         let index = choose(wanted, &ids).map_err(explain)?;
+
         let (address, entry) = &models[index];
         let facts = describe(address, ids[index], entry, None)?;
         Ok(Self {
@@ -189,6 +195,7 @@ fn describe(
     if listed.context_tokens.is_some() {
         return Ok(listed);
     }
+
     // Only Ollama has these routes. It reads the model's file for `/api/show`, so that answer is
     // reused.
     let show = || {
@@ -224,6 +231,7 @@ fn describe_llama_cpp(
             None,
         )?));
     }
+
     let facts = listed.with_properties(&properties);
     // The question would wake a sleeping server.
     if facts.state == ModelState::Unloaded {
@@ -232,6 +240,7 @@ fn describe_llama_cpp(
             ..facts
         });
     }
+
     let (status, _) = send(
         address,
         &Endpoint::Rerank.server_path(),
@@ -256,6 +265,7 @@ fn choose(wanted: &str, ids: &[&str]) -> Result<usize, LookupError> {
     if let Some(exact) = ids.iter().position(|id| *id == wanted) {
         return Ok(exact);
     }
+
     let shown = |ids: &[&str]| {
         ids.iter()
             .take(LISTED_MAX)
@@ -302,6 +312,7 @@ fn list(address: &Address) -> Result<Vec<Value>, LookupError> {
     let data = listed
         .get("data")
         .ok_or_else(|| LookupError(format!("{url}/v1/models did not return a list of models")))?;
+
     let mut models: Vec<_> = data
         .as_array()
         .into_iter()
@@ -314,6 +325,7 @@ fn list(address: &Address) -> Result<Vec<Value>, LookupError> {
             "the model server at {url} has no models"
         )));
     }
+
     // llama.cpp gives the current time, so an entry would never equal the previous one.
     for entry in models.iter_mut().filter(|entry| is_llama_cpp(entry)) {
         entry["created"] = Value::Null;
@@ -332,6 +344,7 @@ fn send(address: &Address, path: &str, body: Option<Value>) -> Result<(u16, Vec<
             .send_json(body),
         None => address.authorized(http.get(format!("{url}{path}"))).call(),
     };
+
     let unreachable =
         |error| LookupError(format!("cannot reach a model server at {url} ({error})"));
     let mut answer = answer.map_err(unreachable)?;

@@ -157,6 +157,7 @@ impl Model {
             message: format!("the request is not a JSON object: {}", error_text(&error)),
             param: None,
         };
+
         // Nested values keep their bytes, because the order of a schema's properties changes the
         // answer.
         let mut fields: BTreeMap<String, Box<RawValue>> =
@@ -164,6 +165,7 @@ impl Model {
         for (name, value) in overrides.iter().chain([&("model", json!(self.id))]) {
             fields.insert((*name).to_owned(), to_raw_value(value).map_err(invalid)?);
         }
+
         if let Some(kind) = self.kind {
             self.check_kind(kind, endpoint)?;
             // llama.cpp also takes `content`.
@@ -182,6 +184,7 @@ impl Model {
                 });
             }
         }
+
         let body = serde_json::to_vec(&fields).map_err(invalid)?;
         check_request(endpoint, &body)?;
         if endpoint.info().is_form {
@@ -235,6 +238,7 @@ impl Model {
         {
             body = self.check_kind(ModelKind::Reranker, endpoint).and(body);
         }
+
         let body = match body {
             Ok(body) => body,
             Err(refusal) => {
@@ -242,6 +246,7 @@ impl Model {
                 return Ok(DoneRequest::new(Vec::new()));
             }
         };
+
         let mut is_first = true;
         let mut sink = |head: Head, bytes: &[u8]| {
             if !std::mem::take(&mut is_first) {
@@ -259,6 +264,7 @@ impl Model {
                 None => call.send(Some(head), bytes),
             }
         };
+
         self.upstream.post(endpoint, &body, call, &mut sink)?;
         Ok(DoneRequest::new(Vec::new()))
     }
@@ -292,24 +298,26 @@ impl Model {
         let input = text_of(offer)?;
         let is_request =
             parse_untrusted::<Value>(input.as_bytes()).is_ok_and(|it| it["messages"].is_array());
-        let question = || json!({ "messages": [{ "role": "user", "content": input }] }).to_string();
         let request = if is_request {
             input.to_owned()
         } else {
-            question()
+            json!({ "messages": [{ "role": "user", "content": input }] }).to_string()
         };
+
         // A stream shows whether the server has stalled.
         let mut overrides = vec![
             ("stream", json!(true)),
             ("stream_options", json!({ "include_usage": true })),
         ];
-        overrides.extend(
-            (offer.kind == OfferKind::Trial).then(|| ("max_tokens", json!(TRIAL_TOKENS_MAX))),
-        );
+        if offer.kind == OfferKind::Trial {
+            overrides.push(("max_tokens", json!(TRIAL_TOKENS_MAX)));
+        }
+
         let text = self.ask(Endpoint::Chat, &request, &overrides, call)?;
         let Some((status, message)) = &text.error else {
             return Ok(text);
         };
+
         // llama.cpp answers 500 to many requests that it cannot handle, such as an image for a text
         // model.
         if matches!(status, 400 | 413 | 422) || (*status == 500 && is_request) {
@@ -367,11 +375,13 @@ impl Model {
                 self.chat(offer, call).or_else(or_embedding)?
             }
         };
+
         if text.is_zero {
             return Err(FailRequest::retryable(
                 "the model server answers with a vector of zeros; check its pooling",
             ));
         }
+
         if let Some(dimensions) = text.dimensions {
             text.content = format!("(an embedding with {dimensions} dimensions)");
         } else if text.content.is_empty() && text.has_reasoning {

@@ -40,6 +40,7 @@ impl Text {
         } else {
             self.body.extend_from_slice(bytes);
         }
+
         let first_choice = self.completion.choices.first();
         let text_bytes = first_choice.map_or(0, |choice| choice.text.len());
         if text_bytes.max(self.body.len()) > OUTPUT_BYTES_MAX {
@@ -73,6 +74,7 @@ impl Text {
                 }
             }
         }
+
         self.content = self.completion.text().to_owned();
         self.has_reasoning = self
             .completion
@@ -95,6 +97,7 @@ impl Text {
                 .iter()
                 .all(|value| value.as_f64().is_none_or(|number| number == 0.0));
         }
+
         self.usage = payload.usage().or(self.usage);
         if payload.ending() == Some(Ending::Failed) {
             let status = payload.json()["error"]["code"]

@@ -168,6 +168,7 @@ fn replay<'a>(
 ) -> Option<(Outcome, Results<'a>)> {
     let mut council = Council::new(panel.clone(), mode);
     let mut called = Vec::new();
+
     loop {
         match council.poll(0) {
             Action::Call {

@@ -387,6 +387,7 @@ impl Council {
         // Different texts need not contradict each other, so only short answers can tie.
         let mut votes = self.votes();
         votes.retain(|group| !group.answer.is_whole_reply());
+
         let (outcome, winner) = match votes.as_slice() {
             [first, second, ..] if first.voters.len() == second.voters.len() => {
                 (Outcome::Tied, None)

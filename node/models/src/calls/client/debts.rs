@@ -189,6 +189,9 @@ impl Debts {
                 (debt.paying.clone(), take(&mut debt.is_demanded))
             });
             let (unbilled, is_demanded) = taken.unwrap_or_default();
+
+            // The host demands a payment for tokens that this node has not counted. Pay it from the
+            // host's allowance.
             if unbilled.is_empty() && is_demanded {
                 let reserved = self.allowances.lock().reserve(server.host, monotonic());
                 let billed_tokens = self
@@ -198,12 +201,14 @@ impl Debts {
                     .lock()
                     .settle(server.host, &reserved, billed_tokens);
             }
+
             // An escrow has one purpose. The payments take turns, because the host has one receipt
             // open at a time.
             for (purpose, tokens) in unbilled {
                 self.pay_with_retries(server, purpose, tokens, &due).await;
                 self.with(server, |debt| debt.paying.remove(&purpose));
             }
+
             sleep(PAYMENT_PAUSE).await;
             let mut debts = self.owed.lock();
             let key = (server.host, server.terms);
@@ -228,6 +233,7 @@ impl Debts {
         if tokens_max == 0 {
             return 0;
         }
+
         let mut payment = Settlement {
             server,
             purpose,
@@ -236,17 +242,20 @@ impl Debts {
             release: None,
             has_used_ledger: false,
         };
+
         let started = monotonic();
         for retries in 0.. {
             let Err(error) = self.pay(&mut payment).await else {
                 break;
             };
+
             tracing::debug!(host = %server.host, %error, "cannot pay for tokens yet");
             if monotonic().since_ms(started) > GIVE_UP_MS {
                 self.services.metrics.count_drops("model_payments", 1);
                 break;
             }
             self.with(server, |debt| debt.failure = Some(error));
+
             // The host must not be able to shorten the pause after a try that has cost fees.
             sleep(RETRY.delay(if take(&mut payment.has_used_ledger) {
                 retries
@@ -256,6 +265,7 @@ impl Debts {
             .await;
             let _ = timeout(RETRY.delay(retries), due.notified()).await;
         }
+
         self.with(server, |debt| debt.failure = None);
         payment.billed_tokens
     }
@@ -264,6 +274,8 @@ impl Debts {
     async fn pay(&self, payment: &mut Settlement) -> Result<(), Failure> {
         let server @ Server { host, terms, .. } = payment.server;
         let tokens_max = payment.tokens_max;
+
+        // A retry reuses the release of an earlier try, so that the tokens are not paid twice.
         let release = match payment.release {
             Some(release) => release,
             None => match self.ask(host, GetReceipt { terms, tokens_max }).await? {
@@ -275,6 +287,7 @@ impl Debts {
                         deficit_ug: 0,
                         extra_ug: 0,
                     };
+
                     payment.has_used_ledger = true;
                     payment.billed_tokens = receipt.report.tokens;
                     let paid = self.drive(Payment::new(open, release), Stage::New, Some(server));
@@ -288,6 +301,7 @@ impl Debts {
                 _ => return Err(LinkError::malformed().into()),
             },
         };
+
         payment.release = Some(release);
         self.with(server, |debt| debt.paying.remove(&payment.purpose));
         self.ask(host, Paid { terms, release }).await?;
@@ -400,6 +414,7 @@ impl Debts {
         let ledger = &self.services.ledger;
         let payer = self.services.account();
         let price = receipt.report.price;
+
         let listing = self
             .services
             .node(server.host)
@@ -409,6 +424,7 @@ impl Debts {
             .transpose()?
             .flatten();
         let listing = listed.and(listing);
+
         Ok(EscrowOpen {
             task: receipt.report.task,
             module: Skill::Infer.module(),

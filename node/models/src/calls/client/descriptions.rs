@@ -43,6 +43,7 @@ impl Descriptions {
         let Ok(Ok(_turn)) = timeout_at(deadline, self.searches.acquire()).await else {
             return total;
         };
+
         let mut by_host: BTreeMap<NodeId, Vec<&mut DescribedRow>> = BTreeMap::new();
         for row in rows {
             let host = row.listed.host;
@@ -50,6 +51,7 @@ impl Descriptions {
                 by_host.entry(host).or_default().push(row);
             }
         }
+
         let mut requests = Vec::new();
         for (host, hosted) in by_host {
             requests.push(self.ask_host(host, hosted, deadline));
@@ -71,7 +73,11 @@ impl Descriptions {
                 break;
             }
             if let Err(failure) = self.ask_page(host, page).await {
-                tracing::debug!(%host, %failure, "cannot fetch the descriptions of a host's agents");
+                tracing::debug!(
+                    %host,
+                    %failure,
+                    "cannot fetch the descriptions of a host's agents"
+                );
                 break;
             }
             answered += page.len();
@@ -82,10 +88,12 @@ impl Descriptions {
     async fn ask_page(&self, host: NodeId, page: &mut [&mut DescribedRow]) -> Result<(), Failure> {
         let agents = page.iter().map(|row| row.listed.agent).collect();
         let answers = self.link.send(host, DescribeAgents { agents }).await?;
+
         for (row, answer) in page.iter_mut().zip(answers) {
             let Some(answer) = answer.filter(|answer| Some(answer.name) == row.listed.name) else {
                 continue;
             };
+
             let description = answer.description.as_deref().map(str::parse).transpose();
             let input_schema = answer.input_schema.as_deref().map(str::parse).transpose();
             row.description = description.map_err(|_| LinkError::malformed())?;

@@ -24,7 +24,7 @@ use mesh30k_types::failure::{Failure, FailureCode};
 use parking_lot::Mutex;
 
 use super::link::Link;
-use crate::calls::wire::{DescribeModels, Served, Terms};
+use crate::calls::wire::{DescribeModels, Terms};
 
 /// A cached list of servers is refreshed in the background after the first time, and is not used
 /// after the second.
@@ -92,6 +92,7 @@ impl Directory {
                 outages.on_served(ModelAddress { name, owners }, monotonic());
             }
         }
+
         let outages = Mutex::new(outages);
         Self {
             context,
@@ -121,7 +122,9 @@ impl Directory {
             .take(LISTED_MAX)
             .map(|server| server.host)
             .collect();
+
         let described = join_all(hosts.into_iter().map(|host| self.describe(host))).await;
+
         // A call uses the registry's id and price, which a restart may have changed.
         let is_listed = |row: &ModelRow| {
             let terms = Terms {
@@ -130,6 +133,7 @@ impl Directory {
             };
             row.name == address.name && servers.iter().any(|server| server.terms == terms)
         };
+
         let is_attached = described.iter().flatten().any(|it| is_listed(&it.row));
         if is_attached {
             Ok(())
@@ -153,12 +157,15 @@ impl Directory {
             .executor
             .kill_switch
             .check_module(Skill::Infer.module())?;
+
         // On a public network, a short name never sends to another owner what this node can answer.
         let is_short = address.owners == Owners::Default;
         let is_own_name = is_short && self.context.is_own_name(address.name);
+
         if own.is_some() && (is_own_name || is_short && !services.kind().is_membership_closed()) {
             return Ok(own.into_iter().collect());
         }
+
         // The cache may be older than this node's allowlist.
         let remote = match self.cached(address).filter(|_| is_cached && !is_own_name) {
             Some(servers) => Ok(servers),
@@ -178,7 +185,8 @@ impl Directory {
         needs: RequestNeeds,
     ) -> Vec<(AgentId, Fit)> {
         let services = &self.context.services;
-        let fit = |server: &Server| {
+        let mut fits = Vec::new();
+        for server in servers {
             let agent = server.terms.agent;
             let fit = if server.host == services.me() {
                 services.attached.model(agent).map(|model| model.fit(needs))
@@ -189,9 +197,9 @@ impl Directory {
                     .and_then(|cached| cached.models.get(&agent))
                     .map(|it| it.row.model.fit(needs))
             };
-            (agent, fit.unwrap_or(Fit::Cold))
-        };
-        servers.iter().map(fit).collect()
+            fits.push((agent, fit.unwrap_or(Fit::Cold)));
+        }
+        fits
     }
 
     /// Rates the servers from [`Self::servers`] by a preference. [`Prefer::Fast`] rates none,
@@ -222,6 +230,7 @@ impl Directory {
                     )
                 }
             };
+
             ratings.insert(
                 server.terms.agent,
                 Rating {
@@ -332,10 +341,12 @@ impl Directory {
             .find_hosts(&search, &mut Breadth::Medium, suffices)
             .await;
         let records = search.matches(&registry, services.mesh.now());
+
         let named = records.iter().filter(|record| record.name.is_some());
         let hosts = hosts_to_ask(services.me(), named.map(|record| record.host).collect());
         let described = join_all(hosts.into_iter().map(|host| self.describe(host))).await;
         let mut rows: Vec<ModelRow> = described.into_iter().flatten().map(|it| it.row).collect();
+
         // A host describes a new agent before the registry has it, but a call needs the registry.
         let registered: BTreeSet<_> = records
             .iter()
@@ -344,6 +355,7 @@ impl Directory {
         rows.retain(|row| {
             row.host == services.me() || registered.contains(&(row.agent, Some(row.name)))
         });
+
         rows.sort_by(|a, b| (&a.model.id, a.agent).cmp(&(&b.model.id, b.agent)));
         rows
     }
@@ -361,46 +373,41 @@ impl Directory {
         };
         let services = &self.context.services;
         let roster = self.context.services.ledger.reader().roster();
-        let description = |Served {
-                               terms,
-                               model,
-                               slots,
-                               queued,
-                               tokens_per_s,
-                               live_mg_per_kwh,
-                           }| {
-            roster
-                .agents
-                .get(&terms.agent)
-                .filter(|agent| agent.node == host)?;
-            let name = agent_name_of(&model.id).ok()?;
-            let owner = roster.nodes.get(&host)?.record.account;
+
+        let mut descriptions = Vec::new();
+        for served in served.into_iter().take(LISTED_MAX) {
+            // A host may describe only the agents that the roster places on it.
+            let agent = served.terms.agent;
+            if roster.agents.get(&agent).is_none_or(|it| it.node != host) {
+                continue;
+            }
+            let (Ok(name), Some(node)) = (agent_name_of(&served.model.id), roster.nodes.get(&host))
+            else {
+                continue;
+            };
+
             let price_uftns = if host == services.me() {
                 Uftns::ZERO
             } else {
-                terms.rate
+                served.terms.rate
             };
             let row = ModelRow {
-                model,
+                model: served.model,
                 name,
-                agent: terms.agent,
+                agent,
                 host,
-                owner,
+                owner: node.record.account,
                 price_uftns,
-                slots,
-                queued,
-                tokens_per_s,
+                slots: served.slots,
+                queued: served.queued,
+                tokens_per_s: served.tokens_per_s,
             };
-            Some(Description {
+            descriptions.push(Description {
                 row,
-                live_mg_per_kwh,
-            })
-        };
-        served
-            .into_iter()
-            .take(LISTED_MAX)
-            .filter_map(description)
-            .collect()
+                live_mg_per_kwh: served.live_mg_per_kwh,
+            });
+        }
+        descriptions
     }
 
     fn own(&self, ModelAddress { name, owners }: ModelAddress) -> Option<Server> {
@@ -494,6 +501,7 @@ impl Directory {
             Owners::Any => query.pool = Some(Pool::Any),
             Owners::Default => {}
         }
+
         let Narrowed { mut query, advice } = context.narrow(query).await?;
         if owners == Owners::Default
             && query.owner.is_none()
@@ -524,6 +532,8 @@ impl Directory {
                 Failure::from(error).reworded(|reason| format!("{name} is not available: {reason}"))
             }
         })?;
+
+        // A server that costs far more than the median is never chosen.
         let median = median_price(
             agents
                 .iter()
@@ -538,15 +548,14 @@ impl Directory {
             .into_iter()
             .map(|(record, _)| record)
             .filter(|record| record.price_uftns <= rate_max);
-        let terms = |agent, price| Terms {
-            agent,
-            rate: Uftns(price),
-        };
         Ok(affordable
             .map(|record| Server {
                 host: record.host,
                 name,
-                terms: terms(record.agent, record.price_uftns),
+                terms: Terms {
+                    agent: record.agent,
+                    rate: Uftns(record.price_uftns),
+                },
             })
             .collect())
     }

@@ -87,6 +87,7 @@ impl Link {
             }
             _ => (None, None),
         };
+
         let refused = |failure| LinkError::Refused(self.believe(host, agent, failure));
         if host == self.services.me() {
             let answer = Box::pin(self.own.answer(Some(host), message)).await;

@@ -1,4 +1,13 @@
 //! The requester's side of model calls.
+//!
+//! [`Models::call`] starts one `session` for each call:
+//!
+//! 1. `directory` finds the model's servers, and the session chooses one.
+//! 2. `reservation` reserves the cost before the host does any work.
+//! 3. The session sends the request over a `link`, and reads the answer in batches. Before the
+//!    first token, it fails over to another server.
+//! 4. The caller reads the batches from its [`Answer`].
+//! 5. `debts` pays the host in the background.
 
 mod allowances;
 mod answer;
@@ -132,10 +141,12 @@ impl Models {
             Arc::clone(&link),
             &dir.join("model-escrows"),
         )?;
+
         if context.services.kind().is_membership_closed() {
             let services = Arc::clone(&context.services);
             shared_scores::follow(services, Arc::clone(&link), scores.clone());
         }
+
         Ok(Self(Arc::new(Shared {
             directory: Arc::new(Directory::new(Arc::clone(&context), Arc::clone(&link))),
             descriptions: Descriptions::new(Arc::clone(&link)),
@@ -289,12 +300,15 @@ impl Models {
         {
             call.settings = settings::with_defaults(call.settings, &token)?;
         }
+
         let mut address = self.address(&call.model)?;
         if let Some(host) = call.host {
             address = self.on_host(address, host)?;
         }
+
         check_request_size(&call.body)?;
         let memory = self.reserve_memory(call.body.len())?;
+
         // A separate task closes the call and settles its bill even if the caller loses interest.
         let (updates, receiver) = mpsc::channel(1);
         let session = Session::new(Arc::clone(&self.0), call, updates);

@@ -65,6 +65,8 @@ impl Reservation {
         if least.completion_tokens <= self.covered.completion_tokens {
             return Ok(());
         }
+
+        // Near the end of the budget, a whole step may not fit although one more piece does.
         match self.cover(wanted).await {
             Err(failure) if failure.code == FailureCode::Budget => self.cover(least).await,
             covered => covered,
@@ -106,6 +108,8 @@ impl Reservation {
             .read(|state| query::account(state, &account))?
             .unwrap_or_default()
             .balance;
+
+        // Concurrent calls share the balance, so their reservations are added up atomically.
         let add = |reserved: u64| {
             reserved
                 .checked_add(more)
@@ -122,6 +126,8 @@ impl Reservation {
                 Uftns(balance.0.saturating_sub(reserved))
             )));
         }
+
+        // If the spending token refuses the charge, the reservation above is undone.
         let tokens = services.tokens.clone();
         if let Payer::Token(token) = self.payer
             && let Err(error) = blocking(move || tokens.charge(token, Uftns(more))).await
@@ -139,6 +145,7 @@ impl Reservation {
         self.shared
             .reserved_uftns
             .fetch_sub(self.amount.0, Ordering::Relaxed);
+
         let unspent = match self.cost(usage) {
             Ok(cost) => self.amount.saturating_sub(cost),
             Err(error) => {
@@ -146,6 +153,7 @@ impl Reservation {
                 return;
             }
         };
+
         self.group.release(unspent);
         let tokens = self.shared.context.services.tokens.clone();
         if let Payer::Token(token) = self.payer
@@ -167,6 +175,7 @@ impl Reservation {
         {
             return Ok(Uftns::ZERO);
         }
+
         let charges = services
             .ledger
             .reader()
@@ -176,6 +185,7 @@ impl Reservation {
         } else {
             0
         };
+
         Ok(price
             .saturating_add(charges.total())
             .saturating_add(Uftns(payments * PAYMENT_FEES_UFTNS)))

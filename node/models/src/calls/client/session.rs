@@ -110,6 +110,17 @@ enum AttemptError {
     Cancelled,
 }
 
+impl AttemptError {
+    /// Describes the error for the log. It omits the message, which may quote the prompt.
+    fn reason(&self) -> String {
+        match self {
+            Self::Error(failure) => format!("{:?}", failure.code),
+            Self::Status(head, _) => format!("status {}", head.status),
+            Self::Cancelled => "cancelled".to_owned(),
+        }
+    }
+}
+
 impl<E: Into<Failure>> From<E> for AttemptError {
     fn from(error: E) -> Self {
         Self::Error(error.into())
@@ -128,8 +139,13 @@ impl Session {
         }
     }
 
+    /// Runs the call to its end, records the outcome in the call log, and tells the caller.
     pub(super) async fn run(self, address: ModelAddress) {
         let end = self.answer_despite_restart(address).await;
+        if let Err(failure) = &end {
+            tracing::debug!(model = %address.name, reason = ?failure.code, "a model call failed");
+        }
+
         self.logged.update(|record| match &end {
             Ok(Ending::Answered(head, _)) if head.is_success() => {
                 record.end(TaskState::Done, now())
@@ -138,6 +154,7 @@ impl Session {
             Ok(Ending::Cancelled) => record.end(TaskState::Cancelled, now()),
             Err(failure) => record.fail(failure, now()),
         });
+
         let flags = match end {
             Ok(Ending::Answered(_, flags)) => Ok(flags),
             Ok(Ending::Cancelled) => return,
@@ -148,6 +165,9 @@ impl Session {
     }
 
     /// Tries servers until one begins to answer.
+    ///
+    /// The call fails over only before its first token, because the caller cannot take back a part
+    /// of an answer.
     async fn answer(&self, address: ModelAddress) -> Result<Ending, Failure> {
         let mut tried = BTreeSet::new();
         let mut last_error = None;
@@ -161,9 +181,11 @@ impl Session {
             };
             tried.insert(server.terms.agent);
             self.log_usage(server, Usage::default());
+
             let (outcome, has_begun) = self.attempt(server, address, &tried).await;
             let on_host =
                 |reason: &str| format!("{} on node {}: {reason}", server.name, server.host);
+
             match outcome {
                 Ok(ending) => return Ok(ending),
                 Err(AttemptError::Cancelled) => return Ok(Ending::Cancelled),
@@ -190,6 +212,14 @@ impl Session {
                 },
             }
         }
+
+        tracing::debug!(
+            model = %address.name,
+            tried = tried.len(),
+            limit = SERVERS_MAX,
+            "a model call has no server left to try"
+        );
+
         // A server that failed for another reason may have the endpoint, so its error says whether
         // to retry.
         let unsupported = unsupported.filter(|_| last_error.is_none());
@@ -198,6 +228,8 @@ impl Session {
                 Failure::unavailable(format!("{} has no server", address.name))
             }));
         };
+
+        // The caller gets the model server's own error as the answer.
         let _ = self
             .updates
             .send(Update::Part {
@@ -210,6 +242,7 @@ impl Session {
         Ok(Ending::Answered(head, Vec::new()))
     }
 
+    /// Chooses a server that the call has not tried. Returns `None` if none is left.
     async fn choose(
         &self,
         address: ModelAddress,
@@ -219,10 +252,9 @@ impl Session {
             Some(host) => Box::pin(self.servers_on(host, address)).await?,
             None => self.servers_in_service(address, tried.is_empty()).await?,
         };
-        if let Some(rate_max) = self.call.rate_max {
-            servers.retain(|server| server.terms.rate <= rate_max);
-        }
-        servers.retain(|server| !tried.contains(&server.terms.agent));
+        servers.retain(|server| self.is_affordable(server) && !tried.contains(&server.terms.agent));
+
+        // The request's needs only rank servers, so they are not worked out for a single one.
         let needs = match servers.len() {
             0 | 1 => RequestNeeds::default(),
             _ => RequestNeeds::of(
@@ -232,6 +264,8 @@ impl Session {
             ),
         };
         self.avoid_worse_servers(address, &mut servers, needs);
+
+        // Narrow the servers by how well they suit the request, and by the caller's preference.
         let fits = self.shared.directory.fits(address, &servers, needs);
         let ratings = self.shared.directory.ratings(
             address,
@@ -244,6 +278,9 @@ impl Session {
             .router()
             .preferred(fits, &ratings, &recent, monotonic());
         let agents = self.shared.router().shortlist(&fits, &recent, monotonic());
+
+        // Calls of one group, such as a council's, spread over the hosts. The router picks among
+        // the rest.
         let server_of = |agent| {
             servers
                 .iter()
@@ -255,11 +292,30 @@ impl Session {
                 .router()
                 .choose(agents, &recent, self.call.conversation, monotonic())
         };
-        Ok(self
+        let chosen = self
             .call
             .group
             .spread(&agents, |agent| Some(server_of(agent)?.host), choose)
-            .and_then(server_of))
+            .and_then(server_of);
+        if let Some(server) = chosen {
+            tracing::debug!(
+                model = %address.name,
+                host = %server.host,
+                agent = %server.terms.agent,
+                candidates = servers.len(),
+                shortlisted = agents.len(),
+                tried = tried.len(),
+                "chose a server for a model call"
+            );
+        }
+        Ok(chosen)
+    }
+
+    /// Returns whether the server's price is within the call's limit.
+    fn is_affordable(&self, server: &Server) -> bool {
+        self.call
+            .rate_max
+            .is_none_or(|rate_max| server.terms.rate <= rate_max)
     }
 
     /// Returns a model's servers without the quarantined ones, which this node's own agents and the
@@ -359,36 +415,34 @@ impl Session {
             progress: monotonic(),
             unpaid_since: None,
         };
+
         let outcome = attempt.run().await;
         if attempt.usage.tokens() > 0 {
             attempt.record_footprint();
             self.announce(attempt.final_bill());
         }
+
         shared.router().on_ended(agent);
-        let is_own = server.host == shared.context.services.me();
-        let has_failed = match &outcome {
-            Ok(_) => false,
-            Err(AttemptError::Error(error)) if error.code == FailureCode::Budget => {
-                attempt.unpaid_since.is_some()
-            }
-            // A server that refuses a token still serves the owner.
-            Err(AttemptError::Error(error)) if error.code == FailureCode::Forbidden && is_own => {
-                false
-            }
-            Err(AttemptError::Error(error)) => error.code.retry() != Retry::Never,
-            Err(AttemptError::Status(head, _)) => {
-                matches!(head.status, 401 | 403 | 429 | 502..=504)
-            }
-            Err(AttemptError::Cancelled) => {
-                attempt.meter.is_none() && monotonic().since_ms(attempt.progress) > PATIENCE_MS
-            }
-        };
+        let has_failed = outcome
+            .as_ref()
+            .is_err_and(|error| attempt.is_server_at_fault(error));
+        if let Err(error) = &outcome {
+            tracing::debug!(
+                model = %server.name,
+                host = %server.host,
+                reason = %error.reason(),
+                has_begun = attempt.meter.is_some(),
+                is_server_at_fault = has_failed,
+                "an attempt of a model call ended without an answer"
+            );
+        }
         if has_failed {
             shared
                 .context
                 .recent_failures()
                 .on_failure(agent, monotonic());
         }
+
         attempt.reservation.settle(attempt.usage).await;
         (outcome, attempt.meter.is_some())
     }
@@ -443,6 +497,7 @@ impl Session {
 }
 
 impl Attempt<'_> {
+    /// Reserves the call's cost, reads its answer, and closes it on the host.
     async fn run(&mut self) -> Result<Ending, AttemptError> {
         let Session {
             shared,
@@ -450,6 +505,8 @@ impl Attempt<'_> {
             prompt,
             ..
         } = self.session;
+
+        // Reserve the cost before the host does any work.
         let completion_tokens = call
             .max_tokens
             .unwrap_or(0)
@@ -467,6 +524,7 @@ impl Attempt<'_> {
             }
             _ => error,
         })?;
+
         let place = self
             .session
             .unless_cancelled(shared.link.places(self.server.host).acquire_owned())
@@ -474,6 +532,8 @@ impl Attempt<'_> {
         shared.reading.fetch_add(1, Ordering::Relaxed);
         let outcome = self.follow().await;
         shared.reading.fetch_sub(1, Ordering::Relaxed);
+
+        // The call is closed in the background, and keeps its place on the link until then.
         let link = Arc::clone(&shared.link);
         let host = self.server.host;
         let id = self.id;
@@ -481,6 +541,7 @@ impl Attempt<'_> {
             let _place = place;
             link.send(host, Close { id }).await
         });
+
         // An answer that this node has cut off also costs its prompt, and the tokens that were on
         // their way.
         if !self.is_ended
@@ -502,8 +563,26 @@ impl Attempt<'_> {
                 _ => self.accept(counted),
             }
         }
+
         shared.debts.pay_now(self.server);
         outcome
+    }
+
+    /// Returns whether `error` counts against the server, so that later calls avoid it.
+    fn is_server_at_fault(&self, error: &AttemptError) -> bool {
+        let is_own = self.server.host == self.session.shared.context.services.me();
+        match error {
+            AttemptError::Error(failure) => match failure.code {
+                FailureCode::Budget => self.unpaid_since.is_some(),
+                // A server that refuses a token still serves the owner.
+                FailureCode::Forbidden if is_own => false,
+                code => code.retry() != Retry::Never,
+            },
+            AttemptError::Status(head, _) => matches!(head.status, 401 | 403 | 429 | 502..=504),
+            AttemptError::Cancelled => {
+                self.meter.is_none() && monotonic().since_ms(self.progress) > PATIENCE_MS
+            }
+        }
     }
 
     /// Reads the answer to its end.
@@ -512,6 +591,7 @@ impl Attempt<'_> {
         let started = Instant::now();
         let mut first_head = None;
         let mut checked = started;
+
         for index in 0.. {
             let next_read =
                 Instant::now() + READ_INTERVAL * session.shared.reading.load(Ordering::Relaxed);
@@ -525,6 +605,7 @@ impl Attempt<'_> {
                 self.unpaid_since = None;
                 session.shared.debts.pay_now(self.server);
             }
+
             session
                 .shared
                 .router()
@@ -535,23 +616,12 @@ impl Attempt<'_> {
             if let Some(head) = batch.head {
                 self.pass_on(head, &batch).await?;
             }
-            let next_read = if batch.bytes.is_empty() {
-                next_read + RETRY_PAUSE
-            } else {
-                next_read
-            };
+
             match batch.end {
                 Some(Ok(completed)) => {
                     let head = first_head.ok_or_else(LinkError::malformed)?;
                     self.wall_us = completed.wall_us;
-                    if self.usage.completion_tokens >= MEASURED_TOKENS_MIN {
-                        let agent = self.server.terms.agent;
-                        let tokens = self.usage.completion_tokens;
-                        let kind = session.shared.context.services.kind();
-                        let wall_us = believed_us(&completed, started.elapsed(), kind);
-                        session.shared.router().on_measured(agent, tokens, wall_us);
-                        session.shared.context.recent_failures().on_result(agent);
-                    }
+                    self.record_speed(&completed, started.elapsed());
                     let flags = completed
                         .flags
                         .iter()
@@ -568,6 +638,8 @@ impl Attempt<'_> {
                 }
                 None => self.check_progress(&batch)?,
             }
+
+            // Before the first token, the call can still leave a server that waits for memory.
             if first_head.is_none() && checked.elapsed() >= CROWDED_CHECK {
                 checked = Instant::now();
                 if session
@@ -579,12 +651,32 @@ impl Attempt<'_> {
                     );
                 }
             }
+
             self.reservation.extend(self.usage).await?;
+            let next_read = if batch.bytes.is_empty() {
+                next_read + RETRY_PAUSE
+            } else {
+                next_read
+            };
             if Instant::now() < next_read {
                 sleep_until(next_read).await;
             }
         }
         Err(LinkError::malformed().into())
+    }
+
+    /// Tells the router how fast a complete answer was, unless it was too short to measure.
+    fn record_speed(&self, completed: &Completed, observed: Duration) {
+        let tokens = self.usage.completion_tokens;
+        if tokens < MEASURED_TOKENS_MIN {
+            return;
+        }
+
+        let shared = &self.session.shared;
+        let agent = self.server.terms.agent;
+        let wall_us = believed_us(completed, observed, shared.context.services.kind());
+        shared.router().on_measured(agent, tokens, wall_us);
+        shared.context.recent_failures().on_result(agent);
     }
 
     /// Returns whether this server waits for memory, and the call could use another one that does
@@ -594,17 +686,14 @@ impl Attempt<'_> {
         let Ok(servers) = shared.directory.servers(self.address, true).await else {
             return false;
         };
-        let is_affordable = |server: &Server| {
-            call.rate_max
-                .is_none_or(|rate_max| server.terms.rate <= rate_max)
-        };
         let others: Vec<_> = servers
             .iter()
-            .filter(|it| is_affordable(it) && !self.tried.contains(&it.terms.agent))
+            .filter(|it| self.session.is_affordable(it) && !self.tried.contains(&it.terms.agent))
             .collect();
         if others.is_empty() || self.tried.len() >= SERVERS_MAX {
             return false;
         }
+
         let rows = shared.directory.list().await;
         let needs = RequestNeeds::of(
             call.endpoint,
@@ -638,6 +727,9 @@ impl Attempt<'_> {
         if head.is_server_fault() && self.meter.is_none() {
             return Err(AttemptError::Status(head, batch.bytes.clone()));
         }
+
+        // The host reports the usage. If it costs anything, this node caps it by its own count of
+        // the bytes.
         let meter = self.meter.get_or_insert_with(|| prompt.meter(head));
         let mut usage = batch.usage;
         if !self.server.terms.rate.is_zero() || shared.context.services.kind().is_work_paid() {
@@ -649,6 +741,7 @@ impl Attempt<'_> {
         }
         self.accept(usage);
         self.file = batch.file;
+
         let bill = if batch.end.is_some() {
             self.final_bill()
         } else {
@@ -662,6 +755,7 @@ impl Attempt<'_> {
             })
             .await
             .map_err(|_| AttemptError::Cancelled)?;
+
         // A program that answers in plain text may not know the limit, which does no harm if it is
         // free.
         let is_limited = head.format != Format::Text || !self.server.terms.rate.is_zero();
@@ -731,6 +825,7 @@ impl Attempt<'_> {
             record.footprint = footprint;
             record.waived_premium = waived_premium;
         });
+
         if self.server.host == shared.context.services.me() {
             shared.context.free_work.add_answer(&FreeAnswer {
                 host: self.server.host,
@@ -779,6 +874,7 @@ impl Attempt<'_> {
         if !batch.bytes.is_empty() {
             self.progress = monotonic();
         }
+
         self.unpaid_since = batch
             .wants_payment
             .then(|| self.unpaid_since.unwrap_or_else(monotonic));
@@ -788,6 +884,7 @@ impl Attempt<'_> {
             Some(_) => debts.pay_now(self.server),
             None => {}
         }
+
         if unpaid_ms > Some(PAYMENT_WAIT_MS) {
             let failure = debts.failure(self.server).unwrap_or_else(|| {
                 Failure::budget(

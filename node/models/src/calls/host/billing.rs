@@ -59,19 +59,21 @@ impl HostTab {
 impl Tabs {
     pub(super) fn of(&mut self, account: AccountId, terms: Terms, now: TimeMs) -> &mut HostTab {
         if self.0.len() >= TABS_MAX && !self.0.contains_key(&(account, terms)) {
-            self.0.values_mut().for_each(|it| it.tab.expire(now));
+            for it in self.0.values_mut() {
+                it.tab.expire(now);
+            }
             self.0
                 .retain(|_, it| it.tab.owed() > 0 || it.tab.prepaid() > 0);
         }
-        let new = || HostTab {
+
+        let it = self.0.entry((account, terms)).or_insert_with(|| HostTab {
             tab: Tab::default(),
             task: random_id(),
             wall_us: 0,
             energy_mj: 0,
             model: None,
             advance_tokens: 0,
-        };
-        let it = self.0.entry((account, terms)).or_insert_with(new);
+        });
         it.tab.expire(now);
         it
     }
@@ -158,6 +160,7 @@ impl ModelHost {
                 agent: terms.agent,
             }
         });
+
         let receipt = report
             .filter(|report| report.tokens > 0)
             .map(|report| self.tasks.sign(report));

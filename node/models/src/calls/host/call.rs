@@ -104,15 +104,19 @@ impl Call {
         is_timed_out: bool,
         now: TimeMs,
     ) -> Option<Batch> {
+        // A repeated read gets the same batch, and is not charged again.
         if let Some((_, batch)) = self.last.as_ref().filter(|(index, _)| read.index <= *index) {
             return Some(batch.clone());
         }
+
         let is_priced = !self.terms.rate.is_zero();
         let bytes = self.outbox.take(tab, is_priced, read.tokens_max, now);
         let is_held = bytes.is_none() && !self.outbox.is_empty();
         let wants_payment = is_held
             || is_priced && self.started.is_none() && self.is_unfinished() && tab.is_overdue(now);
         let end = self.end.clone().filter(|_| self.outbox.is_empty());
+
+        // The read waits if there is no news. A demand for payment is news only the first time.
         let is_reminded = self
             .last
             .as_ref()
@@ -120,6 +124,8 @@ impl Call {
         if bytes.is_none() && end.is_none() && !is_timed_out && (!wants_payment || is_reminded) {
             return None;
         }
+
+        // Reads keep the call alive only while the requester pays and has something left to read.
         let has_read_all = self
             .last
             .as_ref()
@@ -127,6 +133,7 @@ impl Call {
         if !(wants_payment || has_read_all || is_priced && tab.is_overdue(now)) {
             self.heard = now;
         }
+
         let usage = self.outbox.delivered();
         let load = Load::default();
         let batch = Batch {
@@ -159,6 +166,7 @@ impl Call {
             }
             Some(_) => 0,
         };
+
         if !is_abandoned && !matches!(self.end, Some(Err(_))) {
             self.outbox.close(self.prompt_estimate, tab, now);
         }

@@ -39,6 +39,7 @@ impl ModelHost {
                 host.forward_inbound(Route { node, ..route }, pending, sockets)
             }))
         });
+
         match sockets.listen_async(&sockets.node()) {
             Ok(listener) => {
                 let outbound = (Arc::clone(self), listener);

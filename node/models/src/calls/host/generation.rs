@@ -79,11 +79,13 @@ impl Generation {
         }
     }
 
+    /// Receives the request, waits for a slot, and passes the agent's answer to the outbox.
     async fn generate(&self, mut open: Open, account: AccountId) -> Result<Completed, Failure> {
         open.body = self.receive(open.body_bytes as usize).await?;
         check_request_size(&open.body)?;
         let prompt = Prompt::of(open.endpoint, &open.body);
         self.change(|call| call.prompt_estimate = prompt.estimated_tokens);
+
         let services = &self.host.services;
         let terms = open.terms;
         let _running = services.running.enter(terms.agent);
@@ -93,6 +95,7 @@ impl Generation {
         self.gate.start()?;
         let executor = &self.host.executor;
         executor.count_start(Some(terms.agent), monotonic().since_ms(queued_at));
+
         let parameters = services.attached.parameters(terms.agent);
         let consumption = Consumption {
             parameters,
@@ -107,6 +110,8 @@ impl Generation {
             .attached
             .model(terms.agent)
             .map(|model| model.state);
+
+        // If the owner's checks can block an answer, nothing is published until they have passed.
         let checks = pending.checks.take();
         let can_block = checks.as_ref().is_some_and(|it| it.checks.can_block());
         let new_draft = |head| Draft::new(head, prompt, checks.is_some());
@@ -126,6 +131,7 @@ impl Generation {
                             self.host.count_call(account, terms, listing);
                         }
                     }
+
                     let draft = draft.get_or_insert_with(|| new_draft(head.unwrap_or(Head::TEXT)));
                     let usage = self.add(draft, &bytes)?;
                     // Until the first token, the requester can still move the call to another
@@ -139,6 +145,7 @@ impl Generation {
                 Err(outcome) => break outcome,
             }
         };
+
         let wall_us = monotonic_us().saturating_sub(started_us);
         if outcome.is_err() {
             executor.count_failure(Some(terms.agent));
@@ -151,6 +158,7 @@ impl Generation {
             (outcome, _) => outcome,
         };
         let done = outcome.map_err(|error| error.into_failure(terms.agent))?;
+
         let mut draft = draft.unwrap_or_else(|| new_draft(Head::TEXT));
         self.add(&mut draft, &done.output)?;
         let usage = draft.meter.finish(done.usage);
@@ -158,6 +166,7 @@ impl Generation {
         services
             .metrics
             .count_task(TaskOutcome::Completed, wall_us, energy.energy_mj);
+
         let flags = match checks.zip(draft.output.take()) {
             Some((checks, output)) => checks
                 .check(output)
@@ -165,6 +174,7 @@ impl Generation {
                 .map_err(|error| Failure::blocked(error.to_string()))?,
             None => Vec::new(),
         };
+
         self.publish(&mut draft, usage);
         // The time to load a model says nothing about its speed.
         if matches!(state, Some(ModelState::Loaded | ModelState::Unknown)) {
@@ -186,17 +196,15 @@ impl Generation {
                 }
             }
         };
+
         let limit = GAP_MAX + transfer_time_max(bytes);
-        let late = || {
-            Failure::unavailable(format!(
+        match timeout(limit, received).await {
+            Ok(body) => body.ok_or_else(gone),
+            Err(_) => Err(Failure::unavailable(format!(
                 "the request's {bytes} bytes did not arrive in {} s",
                 limit.as_secs()
-            ))
-        };
-        timeout(limit, received)
-            .await
-            .map_err(|_| late())?
-            .ok_or_else(gone)
+            ))),
+        }
     }
 
     /// Waits while the requester knows of a replacement or a removal of the model, and this node
@@ -210,6 +218,7 @@ impl Generation {
         let Some(theirs) = open.listed.filter(|_| serves_file) else {
             return Ok(());
         };
+
         let mut finals = services.ledger.reader().finals();
         let caught_up = async {
             loop {
@@ -220,12 +229,11 @@ impl Generation {
                 finals.changed().await.map_err(|_| gone())?;
             }
         };
-        let behind = |_| {
+        timeout(CATCH_UP_WAIT, caught_up).await.map_err(|_| {
             Failure::unavailable(
                 "the model was replaced or removed, and the host is still catching up",
             )
-        };
-        timeout(CATCH_UP_WAIT, caught_up).await.map_err(behind)?
+        })?
     }
 
     /// Waits for the caller's turn. A call whose tab is overdue gives up its turn until that is
@@ -233,26 +241,30 @@ impl Generation {
     async fn take_slot(&self, open: &Open, account: AccountId) -> Result<Grant, Failure> {
         let terms = open.terms;
         let mut payments = self.host.payments.subscribe();
-        let is_overdue = || {
-            self.host
-                .state()
-                .tabs
-                .of(account, terms, monotonic())
-                .tab
-                .is_overdue(monotonic())
-        };
         let executor = &self.host.executor;
         let priority = executor.priority(&account, open.purpose)?;
+
         loop {
             let slot = executor
                 .acquire_slot(terms.agent, self.key.0, open.token, priority, None)
                 .await?;
-            if terms.rate.is_zero() || !is_overdue() {
+            if terms.rate.is_zero() || !self.is_overdue(account, terms) {
                 return Ok(slot);
             }
+
             drop(slot);
             let _ = timeout(SILENCE_CHECK, payments.changed()).await;
         }
+    }
+
+    /// Returns whether `account` is late with a payment on its tab.
+    fn is_overdue(&self, account: AccountId, terms: Terms) -> bool {
+        self.host
+            .state()
+            .tabs
+            .of(account, terms, monotonic())
+            .tab
+            .is_overdue(monotonic())
     }
 
     /// Waits for a free slot, and offers the job. The wait lasts as long as the requester keeps
@@ -302,22 +314,24 @@ impl Generation {
     /// Waits until the requester has read enough.
     async fn wait_for_room(&self, budget: &mut WaitBudget) -> Result<(), Failure> {
         let mut changes = self.changes.clone();
-        let is_full = || {
-            self.host
-                .state()
-                .calls
-                .get(&self.key)
-                .is_some_and(|call| call.outbox.bytes() > UNREAD_BYTES_MAX)
-        };
         let begun_us = monotonic_us();
         let waited = timeout(budget.left(), async {
-            while is_full() && changes.changed().await.is_ok() {}
+            while self.is_outbox_full() && changes.changed().await.is_ok() {}
         })
         .await;
+
         budget.on_waited(Duration::from_micros(
             monotonic_us().saturating_sub(begun_us),
         ));
         waited.map_err(|_| Failure::failed("the requester reads the answer too slowly"))
+    }
+
+    fn is_outbox_full(&self) -> bool {
+        self.host
+            .state()
+            .calls
+            .get(&self.key)
+            .is_some_and(|call| call.outbox.bytes() > UNREAD_BYTES_MAX)
     }
 
     fn record_speed(&self, agent: AgentId, usage: Usage, wall_us: u64) {
@@ -335,23 +349,28 @@ impl Generation {
         let mut changes = self.changes.clone();
         let closed = async { while changes.changed().await.is_ok() {} };
         let silent = async {
-            let heard = || {
-                self.host
-                    .state()
-                    .calls
-                    .get(&self.key)
-                    .map(|call| call.heard)
-            };
-            while heard().is_some_and(|heard| monotonic().since_ms(heard) < SILENCE_MAX_MS) {
+            while self.is_requester_active() {
                 sleep(SILENCE_CHECK).await;
             }
             self.host.close(self.key, true);
         };
+
         tokio::select! {
             biased;
             () = closed => {}
             () = silent => {}
         }
+    }
+
+    /// Returns whether the call is open, and its requester has read or paid recently.
+    fn is_requester_active(&self) -> bool {
+        let heard = self
+            .host
+            .state()
+            .calls
+            .get(&self.key)
+            .map(|call| call.heard);
+        heard.is_some_and(|heard| monotonic().since_ms(heard) < SILENCE_MAX_MS)
     }
 
     fn change(&self, change: impl FnOnce(&mut Call)) {

@@ -127,6 +127,7 @@ impl ModelHost {
             else {
                 continue;
             };
+
             let admitted = permit.map(|permit| (permit, request));
             let is_open = matches!(admitted, Ok((_, ModelRequest::Start { .. })));
             let host = Arc::clone(&self);
@@ -144,6 +145,7 @@ impl ModelHost {
                 reply
                     .send(response.unwrap_or_else(|refusal| encode(&Err::<(), _>(refusal)).into()));
             });
+
             // A call is entered before the next message is read. Otherwise its `Close` could
             // overtake it, and the call would keep a slot although its client has gone.
             let is_answered = is_open && respond.as_mut().now_or_never().is_some();
@@ -164,6 +166,7 @@ impl ModelHost {
         if id != self.services.me() {
             self.services.check_member(id)?;
         }
+
         let node = || self.services.node(id).ok_or_else(unknown);
         Ok(match request {
             ModelRequest::DescribeModels => {
@@ -177,7 +180,12 @@ impl ModelHost {
             }
             ModelRequest::Start { open, read } => {
                 let is_complete = open.body.len() == open.body_bytes as usize;
-                self.open(&node()?, read.id, open)?;
+                let model = open.name;
+                self.open(&node()?, read.id, open).inspect_err(|refusal| {
+tracing::debug!(%model, requester = %id, reason = %refusal, "refused a model call");
+})?;
+
+                // A large request arrives in pieces, so its first read comes later.
                 if is_complete {
                     Start::answer(&self.read(id, read).await.map(Some))
                 } else {
@@ -250,6 +258,7 @@ impl ModelHost {
             self.executor.kill_switch.check_agent(row.agent).is_ok()
                 && (is_own || self.services.settings.enabled)
         });
+
         let live_mg_per_kwh = self.services.live_mg_per_kwh();
         let state = self.state();
         let served = rows.into_iter().filter_map(|row| {
@@ -276,6 +285,8 @@ impl ModelHost {
         served.collect()
     }
 
+    /// Checks a new call against the caller's rights and the host's limits, and starts its
+    /// [`Generation`].
     fn open(
         self: &Arc<Self>,
         from: &NodeRecord,
@@ -291,6 +302,7 @@ impl ModelHost {
         self.executor.check_right(from.id.into(), &access)?;
         let slots = self.admit(from, &open)?;
         let upload = Upload::new(open.body_bytes as usize, &std::mem::take(&mut open.body))?;
+
         let mut state = self.state();
         let is_own = from.id == self.services.me();
         state.check_room(from.id, id, upload.total_bytes(), is_own)?;
@@ -301,6 +313,7 @@ impl ModelHost {
                 SpanMs(wait_ms)
             )));
         }
+
         let gate = StartGate::default();
         let listed = self.executor.job_table.enter(NewJob {
             has_checkpoints: false,
@@ -313,6 +326,8 @@ impl ModelHost {
             gate: gate.clone(),
             may_be_nested: is_own,
         })?;
+
+        // The measured speed is dropped if the agent now has another name or number of slots.
         let new = || Agent {
             name: open.name,
             slots,
@@ -322,6 +337,7 @@ impl ModelHost {
         if (agent.name, agent.slots) != (open.name, slots) {
             *agent = new();
         }
+
         let call = Call::new(from.account, open.terms, upload);
         let generation = Generation {
             host: Arc::clone(self),
@@ -351,6 +367,7 @@ impl ModelHost {
         if !is_own {
             self.tasks.check_accepting()?;
         }
+
         let row = services.attached.row(agent);
         let row = row.filter(|row| {
             (row.name, row.skill) == (name, Skill::Infer) && (is_own || row.price_uftns == rate)
@@ -360,6 +377,7 @@ impl ModelHost {
                 "{name} is no longer attached there, or has another price"
             ))
         })?;
+
         if let Some(ModelInfo {
             id,
             kind: Some(kind),
@@ -369,6 +387,7 @@ impl ModelHost {
             kind.check(&id, open.endpoint)
                 .map_err(|wrong| Failure::invalid(wrong.to_string()))?;
         }
+
         if services.quarantined().contains(&agent) && !self.may_be_check(from, open)? {
             return Err(Failure::unavailable(format!(
                 "agent {agent} is quarantined"
@@ -450,6 +469,7 @@ impl ModelHost {
         let Some(mut call) = state.calls.remove(&key) else {
             return Default::default();
         };
+
         let tab = state.tabs.of(call.account, call.terms, now);
         let (usage, unpaid_ms) = self.charge(
             (call.account, call.terms),
@@ -457,6 +477,7 @@ impl ModelHost {
             call.consumption.parameters,
             |tab| call.close(tab, is_abandoned, now),
         );
+
         if unpaid_ms > 0 && !call.terms.rate.is_zero() && self.services.kind().is_work_paid() {
             state.unpaid_time.on_unpaid(call.account, unpaid_ms, now);
         }
@@ -480,21 +501,12 @@ impl State {
         bytes: usize,
         is_own: bool,
     ) -> Result<(), Failure> {
-        let fits = |share: usize, is_counted: &dyn Fn(NodeId) -> bool| {
-            let sizes = || {
-                self.calls
-                    .iter()
-                    .filter(|(key, _)| is_counted(key.0))
-                    .map(|(_, call)| call.upload.total_bytes())
-            };
-            let large_bytes: usize = sizes().chain([bytes]).map(large_request_bytes).sum();
-            sizes().count() < CALLS_MAX / share && large_bytes <= REQUESTS_BYTES_MAX / share
-        };
-        let is_same = |node| node == from;
+        // Another node may use a quarter of the room. Other nodes' calls never crowd out this
+        // node's own.
         let has_room = if is_own {
-            fits(1, &is_same)
+            self.has_room(Some(from), 1, bytes)
         } else {
-            fits(1, &|_| true) && fits(4, &is_same)
+            self.has_room(None, 1, bytes) && self.has_room(Some(from), 4, bytes)
         };
         if self.calls.contains_key(&(from, id)) || !has_room {
             return Err(Failure::busy(format!(
@@ -503,6 +515,25 @@ impl State {
             )));
         }
         Ok(())
+    }
+
+    /// Returns whether the calls of `requester`, or of all nodes, stay within `1 / share` of the
+    /// limits if a request of `bytes` is added.
+    fn has_room(&self, requester: Option<NodeId>, share: usize, bytes: usize) -> bool {
+        let sizes = self
+            .calls_of(requester)
+            .map(|call| call.upload.total_bytes());
+        let large_bytes: usize = sizes.chain([bytes]).map(large_request_bytes).sum();
+        self.calls_of(requester).count() < CALLS_MAX / share
+            && large_bytes <= REQUESTS_BYTES_MAX / share
+    }
+
+    /// Returns the calls of `requester`, or of all nodes.
+    fn calls_of(&self, requester: Option<NodeId>) -> impl Iterator<Item = &Call> {
+        self.calls
+            .iter()
+            .filter(move |((node, _), _)| requester.is_none_or(|requester| *node == requester))
+            .map(|(_, call)| call)
     }
 
     /// Fails if the answer of a call is large, and its requester or all requesters exceed their
@@ -515,23 +546,29 @@ impl State {
         {
             return Ok(());
         }
-        let check = |whose: &str, limit: usize, is_counted: &dyn Fn(NodeId) -> bool| {
-            let calls = self.calls.iter().filter(|(other, _)| is_counted(other.0));
-            let bytes: usize = calls.map(|(_, call)| call.large_answer_bytes()).sum();
-            if bytes > limit {
-                return Err(Failure::busy(format!(
-                    "the host holds {bytes} bytes of unread answers for {whose}, but the limit is \
-                     {limit}; try again later, with fewer calls at a time"
-                )));
-            }
-            Ok(())
-        };
-        let is_same = |node: NodeId| node == key.0;
+
         if is_own {
-            return check("this node", ANSWERS_BYTES_MAX, &is_same);
+            return self.check_unread_bytes(Some(key.0), ANSWERS_BYTES_MAX);
         }
-        check("this node", ANSWERS_BYTES_MAX / 4, &is_same)?;
-        check("all nodes", ANSWERS_BYTES_MAX, &|_| true)
+        self.check_unread_bytes(Some(key.0), ANSWERS_BYTES_MAX / 4)?;
+        self.check_unread_bytes(None, ANSWERS_BYTES_MAX)
+    }
+
+    /// Fails if the large answers for `requester`, or for all nodes, exceed `limit` bytes.
+    fn check_unread_bytes(&self, requester: Option<NodeId>, limit: usize) -> Result<(), Failure> {
+        let bytes: usize = self.calls_of(requester).map(Call::large_answer_bytes).sum();
+        if bytes > limit {
+            let whose = if requester.is_some() {
+                "this node"
+            } else {
+                "all nodes"
+            };
+            return Err(Failure::busy(format!(
+                "the host holds {bytes} bytes of unread answers for {whose}, but the limit is \
+                 {limit}; try again later, with fewer calls at a time"
+            )));
+        }
+        Ok(())
     }
 
     fn load(&self, agent: AgentId, requester: NodeId) -> Load {

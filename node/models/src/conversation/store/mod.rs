@@ -165,6 +165,7 @@ impl ConversationStore {
             (found, _) => found,
         });
         let slot = slot.await?;
+
         let place = slot.waiting.try_acquire().map_err(|_| {
             ConversationError::Busy(format!(
                 "conversation {name} runs one turn at a time, and the limit of {WAITING_MAX} \
@@ -276,10 +277,12 @@ impl Locked {
         let name = self.state().name;
         let payer = self.state().creator.payer();
         let entries: Vec<_> = changes.into_iter().map(entry).collect();
+
         blocking(move || {
             let Self { slot, _turn } = &locked;
             let mut transcript = slot.transcript.lock();
             let transcript = transcript.as_mut().ok_or_else(|| not_found(name))?;
+
             // A resumed turn adds no entry now, but its outcome does. It may exceed the limit,
             // though not without bound.
             let bytes_max = if entries.is_empty() {
@@ -297,9 +300,11 @@ impl Locked {
             if is_limited {
                 slot.quota.reserve(payer, name, json_bytes(&entries)?)?;
             }
+
             let appended = transcript.append(&entries);
             slot.quota.set(payer, name, transcript.bytes());
             appended?;
+
             // If the sync fails, the store still has the entries, and the state must agree with it.
             let synced = transcript.store().sync();
             let mut state = slot.state.lock();
@@ -371,6 +376,7 @@ fn create(
             )));
         }
     }
+
     let id = id_of(caller, name);
     let first = entry(Change::Created {
         name,
@@ -380,6 +386,7 @@ fn create(
     let state = Conversation::new(&first).ok_or_else(|| not_found(name))?;
     let mut transcript = empty_transcript(store, id);
     transcript.append(std::slice::from_ref(&first))?;
+
     let slot = Slot::new(state, transcript, slots.quota.clone());
     slots.readable.insert(id, Arc::clone(&slot));
     store.sync()?;
@@ -430,6 +437,7 @@ fn load(store: &Store) -> Result<Slots, StoreError> {
         let Ok(id) = String::from_utf8_lossy(&id).parse::<AgentName>() else {
             continue;
         };
+
         match replay(store, id) {
             Ok((state, transcript)) => {
                 _ = slots

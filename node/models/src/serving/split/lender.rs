@@ -78,6 +78,7 @@ async fn accept(shared: &Arc<Shared>, listener: &UnixListener) {
             sleep(CHECK_INTERVAL).await;
             continue;
         };
+
         let shared = Arc::clone(shared);
         let loan = async move {
             if let Err(failure) = Box::pin(answer(&shared, &mut tunnel)).await {
@@ -95,6 +96,7 @@ async fn accept(shared: &Arc<Shared>, listener: &UnixListener) {
 async fn answer(shared: &Arc<Shared>, tunnel: &mut UnixStream) -> Result<(), Failure> {
     let route = Route::read(tunnel).await?;
     let ask: Ask = receive(tunnel, MESSAGE_TIMEOUT).await?;
+
     let model = shared
         .models()
         .into_iter()
@@ -102,6 +104,7 @@ async fn answer(shared: &Arc<Shared>, tunnel: &mut UnixStream) -> Result<(), Fai
     let served = model.and_then(|model| Some((model.spec()?, model)));
     let (spec, model) =
         served.ok_or_else(|| Failure::absent("`model serve` does not run the model there"))?;
+
     let Ask::Lend {
         memory_bytes,
         has_priority,
@@ -120,16 +123,15 @@ async fn answer(shared: &Arc<Shared>, tunnel: &mut UnixStream) -> Result<(), Fai
         };
         return send(tunnel, &Reply::Offer(offer)).await;
     };
-    let turn = timeout(
-        if has_priority {
-            PRIORITY_TURN_WAIT
-        } else {
-            TURN_WAIT
-        },
-        model.turn.lock(),
-    )
-    .await;
+
+    let turn_wait = if has_priority {
+        PRIORITY_TURN_WAIT
+    } else {
+        TURN_WAIT
+    };
+    let turn = timeout(turn_wait, model.turn.lock()).await;
     let _turn = turn.map_err(|_| Failure::busy("it already holds the model, or a part of it"))?;
+
     model.set_state(&spec, ModelState::Lending);
     let outcome = lend(shared, &model, &spec, route, tunnel, memory_bytes).await;
     model.set_state(&spec, ModelState::Unloaded);
@@ -162,11 +164,13 @@ async fn lend(
         memory_bytes.div_ceil(1 << 20),
         route.node
     ));
+
     let parts = (Arc::clone(shared), Arc::clone(model), Arc::clone(spec));
     let mut server =
         blocking(move || RpcServer::start(&parts.0, &parts.1, &parts.2, route, memory_bytes))
             .await?;
     send(tunnel, &Reply::Lent).await?;
+
     let check = || {
         if !server.runs_within_limits() || model.spec().is_none() {
             Need::Ended
@@ -179,6 +183,7 @@ async fn lend(
         }
     };
     hold(tunnel, CHECK_INTERVAL, shared.timeout().0, monotonic, check).await;
+
     blocking(move || drop(server)).await;
     Ok(())
 }

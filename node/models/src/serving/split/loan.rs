@@ -99,6 +99,7 @@ pub(super) async fn receive<T: DeserializeOwned>(
             "its message has more than {MESSAGE_BYTES_MAX} bytes"
         )))
     };
+
     let line = timeout(limit, read_line).await.map_err(|_| silent())??;
     parse_untrusted(&line).map_err(|_| Failure::failed("its message is malformed"))
 }

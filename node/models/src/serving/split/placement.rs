@@ -46,6 +46,7 @@ impl Shape {
             |bytes: u64| u32::try_from(bytes / self.layer_bytes.max(1)).unwrap_or(u32::MAX);
         let own_layers = layers_in(borrower_limit_bytes.checked_sub(self.borrower_bytes)?)
             .min(self.layers.checked_sub(1)?);
+
         let mut offers: Vec<(usize, u64)> = offered_bytes.iter().copied().enumerate().collect();
         offers.sort_by_key(|(_, bytes)| Reverse(*bytes));
         let mut left = self.layers - own_layers;
@@ -61,6 +62,7 @@ impl Shape {
                 left -= layers;
             }
         }
+
         let borrower_bytes = self.borrower_bytes + u64::from(own_layers) * self.layer_bytes;
         (left == 0).then_some(Placement {
             borrower_bytes,

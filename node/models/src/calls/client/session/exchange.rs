@@ -40,6 +40,7 @@ impl Attempt<'_> {
             Payer::NodeAccount => None,
             Payer::Token(token) => services.tokens.row(token).map(|row| row.name),
         };
+
         let open = Open {
             terms: self.server.terms,
             name: self.server.name,
@@ -57,6 +58,7 @@ impl Attempt<'_> {
             },
             body_bytes: call.body.len() as u32,
         };
+
         let first = shared
             .link
             .send(self.server.host, Start { open, read })
@@ -64,6 +66,7 @@ impl Attempt<'_> {
         if is_inline {
             return first.ok_or_else(|| LinkError::malformed().into());
         }
+
         self.upload(&call.body).await?;
         self.ask(read).await
     }
@@ -74,6 +77,7 @@ impl Attempt<'_> {
         let begun = Instant::now();
         let mut rest = body;
         let mut piece_bytes = FIRST_PIECE_BYTES;
+
         while !rest.is_empty() {
             if begun.elapsed() >= limit {
                 let reason = format!(
@@ -83,6 +87,7 @@ impl Attempt<'_> {
                 );
                 return Err(Failure::failed(reason));
             }
+
             let offset = (body.len() - rest.len()) as u32;
             let (piece, after) = rest.split_at(piece_bytes.min(rest.len()));
             let started = Instant::now();
@@ -105,6 +110,7 @@ impl Attempt<'_> {
     ) -> Result<T, Failure> {
         let started = Instant::now();
         let mut must_stay = self.meter.is_some();
+
         loop {
             let sent = self
                 .session
@@ -115,6 +121,7 @@ impl Attempt<'_> {
                 Ok(response) => return Ok(response),
                 Err(error) => error,
             };
+
             let is_transient = matches!(
                 error,
                 LinkError::Unreachable(_)
@@ -126,6 +133,7 @@ impl Attempt<'_> {
             if !is_transient || started.elapsed() >= GAP_MAX {
                 return Err(error.into());
             }
+
             // A gap shows as silence. A host that closes the connection has probably stopped, and
             // lost the call.
             must_stay =

@@ -37,6 +37,7 @@ impl Session {
                 address.name
             )));
         }
+
         if self.call.fallback == Fallback::Off
             && let Some(code) = end.as_ref().err().map(|failure| failure.code)
         {
@@ -49,6 +50,7 @@ impl Session {
                 Err(_) => end = Ok(Ending::Cancelled),
             }
         }
+
         if matches!(end, Ok(Ending::Answered(..))) {
             self.shared.directory.on_served(address);
         }
@@ -67,11 +69,19 @@ impl Session {
         let is_expected = |code: FailureCode| {
             directory.is_expected(address, code) || (is_new && lacks_server(code))
         };
+
         // A host that is unreachable, or has lost the call, gives `Unavailable`. The probe tells it
         // from a refusal.
         if code != FailureCode::Unavailable && !is_expected(code) {
             return false;
         }
+
+        tracing::debug!(
+            model = %address.name,
+            reason = ?code,
+            limit_ms = RESTART_WAIT_MS,
+            "a model call checks for a server that may return"
+        );
         let deadline = monotonic().plus_ms(RESTART_WAIT_MS);
         while let Err(failure) = directory.probe(address).await {
             if monotonic() >= deadline || !is_expected(failure.code) {
@@ -79,6 +89,7 @@ impl Session {
             }
             sleep(PROBE_INTERVAL).await;
         }
+
         directory.on_served(address);
         true
     }
