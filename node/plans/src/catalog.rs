@@ -21,12 +21,14 @@ pub(crate) async fn catalog(services: &Services) -> Catalog {
             denied: Vec::new(),
         };
     }
+
     let mut models = services.gateway.models().list().await;
     models.retain(|row| row.model.may_chat());
     let models = models
         .into_iter()
         .flat_map(|row| [row.model.id, row.name.to_string()])
         .collect();
+
     services.mesh.refresh(|_| true).await;
     let registry = services.mesh.registry();
     let own = services.attached.callable_rows();
@@ -36,6 +38,7 @@ pub(crate) async fn catalog(services: &Services) -> Catalog {
         .filter(|record| own.iter().all(|row| row.agent != record.agent))
         .filter_map(|record| record.name);
     let agents = others.chain(own.iter().filter(|row| row.tools == 0).map(|row| row.name));
+
     let bounded =
         |names: BTreeSet<String>| (names.len() <= NAMES_MAX).then(|| names.into_iter().collect());
     let agents = bounded(agents.map(|name| name.to_string()).collect());

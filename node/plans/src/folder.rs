@@ -67,12 +67,14 @@ impl Folder {
             Self::resolve(&data_dir.join(FOLDERS_DIR))?.join(path)
         };
         let path = absolute.as_path();
+
         if path.starts_with(&data_dir) && path.parent() != Some(&data_dir.join(FOLDERS_DIR)) {
             let detail = format!(
                 "{path:?} is in the node's data directory; move the plan to another folder"
             );
             return Err(Failure::invalid(detail));
         }
+
         match ConfinedDir::open_canonical(path, RULES).and_then(|root| root.excluding(&data_dir)) {
             Ok(root) => Ok(Self {
                 root,
@@ -152,6 +154,7 @@ fn walk_below(
                 "a name in {path:?} is not UTF-8; rename it"
             )));
         };
+
         let path = format!("{path}/{name}");
         *entries += 1;
         if *entries > ENTRIES_MAX || path.matches('/').count() > DEPTH_MAX {
@@ -161,6 +164,7 @@ fn walk_below(
             );
             return Err(Failure::invalid(detail));
         }
+
         match if_exists(&path, directory.entry(name.as_ref()))? {
             Some(Entry::File(file)) => visit(&path, file)?,
             Some(Entry::Directory(inner)) => walk_below(&inner, &path, entries, visit)?,

@@ -56,6 +56,7 @@ impl<'a> Flow<'a> {
         };
         flow.add_block(&program.steps, None, &mut Names::new());
         flow.parameters = flow.reach(0..program.parameters.len(), program.parameters.len());
+
         for index in 0..flow.steps.len() {
             let Place {
                 step,
@@ -77,6 +78,7 @@ impl<'a> Flow<'a> {
                 Some("file.write") => true,
                 _ => matches!(step.body, Body::Argument),
             };
+
             if matches!(step.body, Body::Block(_)) && (may_skip || step.retries > 0) {
                 // A failure ends such a block early, so the run may reach steps that the simulation
                 // has not.
@@ -161,6 +163,7 @@ impl<'a> Flow<'a> {
                 self.edges[result].push(self.steps[parent].result);
             }
         }
+
         for step in steps {
             if let Some(bindings) = names.get_mut(step.name.as_str()) {
                 bindings.pop();
@@ -181,12 +184,14 @@ impl<'a> Flow<'a> {
             ..
         } = self.steps[index];
         let can_fail_on_result = step.check.is_some() || matches!(step.body, Body::Value(_));
+
         for cause in arguments.values().copied().chain([control, start]) {
             self.edges[cause].push(end);
         }
         if can_fail_on_result {
             self.edges[result].push(end);
         }
+
         if step.repeat.is_some() || step.retries > 0 {
             self.edges[end].push(start);
         }
@@ -206,7 +211,10 @@ impl<'a> Flow<'a> {
         let is_looped = step.each.is_some()
             || step.repeat.is_some()
             || outer.is_some_and(|outer| outer.is_looped);
-        outer.inspect(|outer| self.edges[outer.control].push(control));
+
+        if let Some(outer) = outer {
+            self.edges[outer.control].push(control);
+        }
         self.edges[items].push(control);
         self.edges[control].push(result);
         self.edges[result].push(error);
@@ -217,6 +225,7 @@ impl<'a> Flow<'a> {
         if let Some(parent) = parent {
             self.edges[error].push(self.steps[parent].error);
         }
+
         self.steps.push(Place {
             step,
             control,
@@ -235,6 +244,7 @@ impl<'a> Flow<'a> {
             names.entry(name).or_default().push(node);
             bound.push(name);
         };
+
         if let Some(each) = &step.each {
             self.connect(each, items, names);
             bind(names, "item", items);
@@ -246,6 +256,7 @@ impl<'a> Flow<'a> {
         if step.repeat.is_some() {
             bind(names, "previous", result);
         }
+
         match &step.body {
             Body::Argument => {}
             Body::Value(expression) => self.connect(expression, result, names),
@@ -259,6 +270,7 @@ impl<'a> Flow<'a> {
                 }
             }
         }
+
         bind(names, "result", result);
         if let Some(until) = &step.until {
             self.connect(until, control, names);
@@ -266,6 +278,7 @@ impl<'a> Flow<'a> {
         if let Some(check) = &step.check {
             self.connect(check, result, names);
         }
+
         for name in bound {
             if let Some(bindings) = names.get_mut(name) {
                 bindings.pop();
@@ -287,8 +300,9 @@ impl<'a> Flow<'a> {
             match expression {
                 Expression::Constant(_) => {}
                 Expression::Name(name) => {
-                    let from = names.get(name.as_str()).and_then(|nodes| nodes.last());
-                    from.inspect(|from| self.edges[**from].push(to));
+                    if let Some(from) = names.get(name.as_str()).and_then(|nodes| nodes.last()) {
+                        self.edges[*from].push(to);
+                    }
                 }
                 Expression::Error(name) => {
                     let Some(result) = names.get(name.as_str()).and_then(|nodes| nodes.last())

@@ -95,6 +95,7 @@ impl PlanParameter {
                 bytes_max: self.bytes_max,
             });
         }
+
         let word = text.trim();
         let value = match &self.kind {
             Type::Text => Some(Value::text(text)),
@@ -118,6 +119,7 @@ impl PlanParameter {
             },
             _ => None,
         };
+
         value.ok_or_else(|| ArgumentError::WrongType {
             name,
             excerpt: format!("{word:.80}"),
@@ -175,6 +177,7 @@ pub fn bind(
             known,
         });
     }
+
     let mut arguments = Fields::new();
     for parameter in parameters {
         let name = parameter.name.clone();

@@ -30,9 +30,11 @@ pub fn redact(text: &str, answers: &[String]) -> String {
             text = text.replace(&quoted[1..quoted.len() - 1], REDACTED);
         }
     }
+
     if !has_secret(&text) {
         return text;
     }
+
     let text: String = without_keys(&text)
         .split_inclusive("://")
         .enumerate()

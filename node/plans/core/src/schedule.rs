@@ -77,6 +77,7 @@ impl Schedule {
                 "it is longer than {EXPRESSION_BYTES_MAX} bytes"
             )));
         }
+
         let text = text.split_whitespace().collect::<Vec<_>>().join(" ");
         let parser = CronParser::builder()
             .seconds(Seconds::Disallowed)
@@ -88,6 +89,7 @@ impl Schedule {
                 .map_err(|error| invalid(&error.to_string()))?,
             text,
         };
+
         schedule
             .after(TimeMs(0))
             .ok_or_else(|| invalid("it matches no date"))?;

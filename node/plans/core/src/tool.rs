@@ -66,6 +66,8 @@ impl Action {
             group.push('_');
         }
         let name = format!("{group}.{short}");
+
+        // The version changes with the tool's schema and its read-only flag.
         let mut schema = Json::Object(tool.input_schema.clone());
         schema.sort_all_objects();
         let flag = [u8::from(tool.is_read_only)];
@@ -78,6 +80,7 @@ impl Action {
                 schema.to_string().as_bytes(),
             ],
         );
+
         let [first, second, third, fourth, ..] = Hash::of(name.as_bytes()).0;
         let effect = if tool.is_read_only {
             "Shows its arguments to"
@@ -159,9 +162,11 @@ fn parameters(schema: &Json) -> Vec<Parameter> {
         .collect();
     properties.sort_by_key(|(name, _)| !required.contains(name.as_str()));
     properties.truncate(PARAMETERS_MAX);
+
     // A parameter that can keep its name has priority over one that is renamed.
     let mut taken: BTreeSet<String> = properties.iter().map(|(name, _)| (*name).clone()).collect();
     taken.extend(RESERVED.map(str::to_owned));
+
     let parameter = |(original, property): (&String, &Json)| {
         let mut name = identifier(original);
         if name != *original || RESERVED.contains(&name.as_str()) {
@@ -169,6 +174,7 @@ fn parameters(schema: &Json) -> Vec<Parameter> {
                 name.push('_');
             }
         }
+
         Parameter {
             tool_name: (name != *original).then(|| original.clone()),
             name,
@@ -200,12 +206,14 @@ fn type_of(schema: &Json, root: &Json, depth_left: usize) -> Type {
     let Some(depth_left) = depth_left.checked_sub(1) else {
         return Type::Any;
     };
+
     let target = schema["$ref"]
         .as_str()
         .and_then(|path| root.pointer(path.strip_prefix('#')?));
     if let Some(inner) = target.or_else(|| only(&schema["anyOf"], |it| it["type"] == "null")) {
         return type_of(inner, root, depth_left);
     }
+
     let choices = items(&schema["enum"]).iter().take(CHOICES_MAX + 1);
     let choices: Option<Vec<String>> = choices
         .map(|it| {
@@ -217,6 +225,7 @@ fn type_of(schema: &Json, root: &Json, depth_left: usize) -> Type {
     if let Some(choices) = choices.filter(|it| (1..=CHOICES_MAX).contains(&it.len())) {
         return Type::Choice(choices);
     }
+
     match only(&schema["type"], |it| it == "null")
         .unwrap_or(&schema["type"])
         .as_str()

@@ -93,6 +93,7 @@ fn shown(value: &Value, quote: &dyn Fn(&str) -> String) -> String {
             LINE_CHARS_MAX,
         )
     };
+
     match value {
         Value::Null => "null".to_owned(),
         Value::Unknown => "?".to_owned(),

@@ -57,17 +57,20 @@ pub(crate) async fn start(
 ) -> Result<Value, RequestError> {
     let payload = text(services, call, "payload").await?;
     let report = send(services, call, stop, payload).await?;
+
     if let Err(failure) = report.verdict() {
         let detail = format!("{failure}; see `mesh30k event show {}`", report.event);
         if !may_have_acted(&report) {
             return Err(Failure::failed(detail).into());
         }
+
         let advice = "Agents may have acted, so `retries` does not send the event again; \
             `mesh30k plan resume` does";
         return Err(RequestError::Partial(Failure::failed(format!(
             "{detail}. {advice}"
         ))));
     }
+
     Ok(Value::record([
         ("id", Value::text(&report.event.to_string())),
         ("agents", Value::Number(report.selected as f64)),
@@ -92,6 +95,7 @@ async fn send(
     let stopped = "the run has ended";
     let is_frozen = new_freeze(services);
     let events = events(services);
+
     let plan = stop
         .run_until_cancelled(events.plan(&request))
         .await
@@ -103,6 +107,7 @@ async fn send(
         );
         return Err(Failure::new(FailureCode::Unavailable, advice).into());
     }
+
     let at_us = if request.in_us.is_some() {
         plan.at_us
     } else {
@@ -120,8 +125,10 @@ async fn send(
         event.set_timeout(timeout_us);
     }
     let deadline = event.deadline;
+
     let signed = sign(services, event).await?;
     let id = events.start(signed, Admission::InTime).await?;
+
     let report = async {
         let mut report = pin!(
             services
@@ -139,6 +146,7 @@ async fn send(
             }
             report = &mut report => report.ok_or("it has no report")?,
         };
+
         // Agents learn of a freeze before its subscribers do, so their report can come first.
         let mut misses = report.misses.iter().filter_map(|row| row.miss.as_ref());
         let has_frozen_agents = misses.any(|miss| miss.reason == MissReason::Frozen);
@@ -148,6 +156,7 @@ async fn send(
             Ok(report)
         }
     };
+
     let unknown = |why: &str| RequestError::Unknown(format!("event {id} was sent, but {why}"));
     let Some(report) = stop.run_until_cancelled(report).await else {
         if let Err(error) = services.arrival.cancel(id).await {
@@ -155,6 +164,7 @@ async fn send(
         }
         return Err(unknown(stopped));
     };
+
     let report = report.map_err(unknown)?;
     if !report.has_summary {
         return Err(unknown(&format!("its state is `{}`", report.state)));

@@ -71,6 +71,7 @@ fn split(
     } else {
         any_lines
     };
+
     let part_bytes = arguments
         .number("size")
         .map_or(PART_BYTES_DEFAULT, |size| size as u64);
@@ -79,6 +80,7 @@ fn split(
             "`size` is {part_bytes} bytes, but the limit is {PART_BYTES_MAX}"
         )));
     }
+
     let mut splitter = Splitter::new(
         BufReader::new(open(services, arguments.required("from")?)?),
         format,
@@ -126,6 +128,7 @@ fn join(
         .iter()
         .filter_map(|item| Some((item, item.content()?.size)))
         .collect();
+
     let bytes = items.iter().fold(0_u64, |sum, (_, size)| {
         sum.saturating_add(size + end.len() as u64)
     });
@@ -134,6 +137,7 @@ fn join(
             "the result would have {bytes} bytes, but the limit is {bytes_max}"
         )));
     }
+
     let failed = |error| Failure::internal(format!("cannot join the files: {error}"));
     let (temp, mut joined) = services.temp_file(bytes).map_err(failed)?;
     for (item, size) in items {
@@ -142,6 +146,7 @@ fn join(
             terminate(&mut joined, size, end.as_bytes()).map_err(failed)?;
         }
     }
+
     let size = joined
         .seek(SeekFrom::End(0))
         .and_then(|size| joined.rewind().map(|()| size))
@@ -175,6 +180,7 @@ fn list(services: &Services, arguments: &Fields, output: &mut Output) -> Result<
             "the directory has {count} files, but the limit is {ITEMS_MAX}"
         )));
     }
+
     output.leases = leases;
     let row =
         |(path, blob)| Value::record([("path", Value::text(path)), ("content", Value::File(blob))]);

@@ -124,6 +124,7 @@ fn digest<'a>(
             .map(|(name, value)| (name.clone(), form(value)))
             .collect()
     }
+
     fn form(value: &Value) -> Json {
         match value {
             Value::List(items) => items.iter().map(form).collect(),
@@ -134,6 +135,7 @@ fn digest<'a>(
             },
         }
     }
+
     Hash::derive(
         "mesh30k plan call v1",
         &[json!([context, fields(arguments)]).to_string().as_bytes()],

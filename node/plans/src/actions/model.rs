@@ -68,6 +68,7 @@ pub(crate) async fn quote(services: &Services, call: &Call) -> Result<Quote, Fai
     else {
         return Ok(Quote::default());
     };
+
     // A token has at least one byte.
     let texts = ["prompt", "question", "system"]
         .into_iter()
@@ -77,6 +78,7 @@ pub(crate) async fn quote(services: &Services, call: &Call) -> Result<Quote, Fai
         .gateway
         .load_of(name(call))
         .tokens_max(prompt_tokens, max_tokens(arguments));
+
     let price = token_price(tokens, rate);
     let charges = services
         .ledger
@@ -101,6 +103,7 @@ pub(crate) async fn ask(
         Ok(answer) => answer,
         Err(failure) => return (Err(failure), output),
     };
+
     let services = Arc::clone(services);
     let schema = call.arguments.get("schema").cloned();
     let sources = sources.filter(|_| call.action.name == COUNCIL_ACTION);
@@ -129,12 +132,14 @@ async fn answer(
     let body = blocking(move || body(&contents, &arguments, purpose))
         .await?
         .with("model", name(call));
+
     let group = CallGroup::new(MAX_COST_DEFAULT);
     let request = Request {
         rate_max: Some(quote.rate),
         group: Some(group.clone()),
         ..Request::new(Endpoint::Chat, body, Caller::Owner)
     };
+
     let summary = async {
         Ok(services
             .gateway
@@ -165,6 +170,7 @@ async fn answer(
         }));
         return Ok((text, None));
     };
+
     let answered = sources
         .calls
         .iter()
@@ -177,6 +183,7 @@ async fn answer(
             })
         })
         .collect();
+
     if sources.outcome == Outcome::Tied {
         return Err(Failure::failed(text.replace('\n', " ")));
     }
@@ -240,6 +247,7 @@ fn body(
         let content = content_of(&prompt.to_text(services)?)?;
         messages.push(json!({ "role": "user", "content": content }));
     }
+
     let mut body = RequestBody::default()
         .with("messages", &messages)
         .with("max_tokens", &max_tokens(arguments));
@@ -248,6 +256,7 @@ fn body(
         options["thorough"] = true.into();
     }
     body.set("mesh30k", &options);
+
     if let Some(temperature) = arguments.number("temperature") {
         body.set("temperature", &temperature);
     }
@@ -280,6 +289,7 @@ fn content_of(prompt: &str) -> Result<Json, Failure> {
         parts.push(json!({ "type": "image_url", "image_url": { "url": found.url } }));
         rest = found.after;
     }
+
     if parts.is_empty() {
         return Ok(prompt.into());
     }
@@ -292,6 +302,7 @@ fn parse(services: &Services, text: &str, schema: &Value) -> Result<Value, Failu
     let advice = "the answer may have been cut off by `max_tokens`";
     let value =
         Value::parse_json(text).map_err(|reason| Failure::failed(format!("{reason}; {advice}")))?;
+
     let checks = Checks::try_from(vec![Check::Block(Rule::Schema(schema.to_json(services)?))]);
     let checks = checks.map_err(|error| Failure::invalid(error.to_string()))?;
     let (verdict, _) = checks.evaluate(checks::Output::of_text(text.into()));

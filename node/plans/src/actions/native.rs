@@ -27,6 +27,7 @@ pub(super) fn program(arguments: &Fields, env: BTreeMap<String, String>) -> Nati
         time_ms: arguments.number("time").map(|ms| ms as u64),
         ..default
     };
+
     NativeProgram {
         args: arguments
             .word("command")
@@ -71,6 +72,7 @@ pub(crate) async fn environment(
             ));
         }
     };
+
     let files = Arc::clone(services);
     let text = blocking(move || file.to_text(&*files).map(|text| text.to_string())).await?;
     services

@@ -70,6 +70,7 @@ pub(crate) fn spec(
         return Err(Failure::invalid("a task needs a call"));
     };
     check_read_bytes(calls)?;
+
     let mut stored = Output::within(budget);
     let program = match (Kind::of(action), &action.tool) {
         (Some(Kind::Wasm), _) => Program::Wasm(wasm_program(services, arguments, &mut stored)?),
@@ -83,6 +84,7 @@ pub(crate) fn spec(
         .iter()
         .map(|call| part(services, call, &mut stored))
         .collect::<Result<_, _>>()?;
+
     let label = format!("plan step {:.200}", first.step);
     let spec = TaskSpec {
         id,
@@ -109,6 +111,7 @@ pub(crate) fn output(
     let mut reader = BufReader::new(File::open(archive.path()).map_err(unreadable)?);
     let index = OutputIndex::read(&mut reader).map_err(unreadable)?;
     let mut output = Output::within(budget);
+
     // A host of an unverified part writes the index, so its sizes may be wrong.
     let sizes = index
         .files
@@ -117,6 +120,7 @@ pub(crate) fn output(
     if sizes.fold(0_u64, |sum, size| sum.saturating_add(*size)) > archive.blob().size {
         return Err(Failure::failed("the host returned a malformed output"));
     }
+
     if index.exit != Exit::Code(0) {
         let read_bytes = index.stderr_bytes.min(STDERR_READ_BYTES_MAX);
         let mut stderr = Vec::new();
@@ -129,6 +133,7 @@ pub(crate) fn output(
             .map_err(unreadable)?;
         return Err(failure(call, &index.exit, &redacted_end(&stderr)));
     }
+
     output.value = if call.action.tool.is_none() && call.arguments.word("output") == Some("files") {
         check_complete(&index)?;
         reader
@@ -183,6 +188,7 @@ fn check_read_bytes(calls: &[Call]) -> Result<(), Failure> {
                 .fold(0, u64::saturating_add),
             _ => value.file_bytes(),
         });
+
     match read.fold(0, u64::saturating_add) {
         ..=JSON_BYTES_MAX => Ok(()),
         bytes => Err(Failure::invalid(format!(
@@ -221,6 +227,7 @@ fn failure(call: &Call, exit: &Exit, stderr: &str) -> Failure {
         }
         Exit::OutputLimit => "the program reached its output limit; split the input".to_owned(),
     };
+
     Failure::exited(if stderr.is_empty() {
         what
     } else {
@@ -273,6 +280,7 @@ fn wasm_program(
             stored.blob(services, arguments.required("program")?)?,
         ),
     };
+
     let mut limits = Limits::default();
     limits.memory_bytes = arguments
         .number("memory")
@@ -308,6 +316,7 @@ fn part(services: &Services, call: &Call, stored: &mut Output) -> Result<PartSpe
             mounts: Vec::new(),
         });
     }
+
     let stdin = arguments.get("stdin").or_else(|| arguments.get("input"));
     let stdin = stored.blob(services, stdin.unwrap_or(&Value::text("")))?;
     let args = arguments
@@ -317,12 +326,14 @@ fn part(services: &Services, call: &Call, stored: &mut Output) -> Result<PartSpe
     let args = args
         .map(|arg| Ok(arg.to_text(services)?.to_string()))
         .collect::<Result<_, Failure>>()?;
+
     let mounts = arguments
         .fields("mount")
         .filter(|(_, content)| **content != Value::Null);
     let mounts = mounts
         .map(|(path, content)| mount(services, path, content, stored))
         .collect::<Result<_, _>>()?;
+
     Ok(PartSpec {
         name,
         stdin,
@@ -396,6 +407,7 @@ fn options(
             ..TaskOptions::default()
         });
     }
+
     let hosts = match arguments.word("on") {
         Some("local") => vec![me],
         Some("remote") => services
@@ -414,6 +426,7 @@ fn options(
             "`on` is \"remote\", but the mesh has no other node",
         ));
     }
+
     let prefer = match arguments.word("prefer") {
         Some("cheap") => Prefer::Cheap,
         Some("green") => Prefer::Green,

@@ -71,6 +71,7 @@ impl Cache {
         let older_path = self.dir.join(OLDER_FILE);
         let bytes_max = self.bytes_max;
         let [current, older] = self.generations();
+
         if current
             .journal
             .as_ref()
@@ -82,6 +83,7 @@ impl Cache {
                 ..std::mem::take(current)
             };
         }
+
         let records = [(key, value)];
         match &mut current.journal {
             Some(journal) => journal.append(&records).map_err(io::Error::other)?,

@@ -128,6 +128,7 @@ impl Context {
                 .map(|agent| view.active().why(agent.id, agent.cluster, at));
             freezes.collect::<Option<Vec<_>>>()?.pop()
         };
+
         view.active()
             .scope(Scope::Global, at)
             .or_else(own)

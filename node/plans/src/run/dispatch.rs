@@ -54,6 +54,7 @@ impl Driver {
         if self.interpreter.unreadable().is_some() && !self.cancel.is_cancelled() {
             return;
         }
+
         self.open.is_replaying = false;
         let running = self
             .open
@@ -75,6 +76,7 @@ impl Driver {
             let calls: BTreeMap<_, _> = parts
                 .filter_map(|(part, call)| Some((part, running.remove(&call)?)))
                 .collect();
+
             let verdict = match intent {
                 Intent::Task => {
                     let followed = Followed {
@@ -94,6 +96,7 @@ impl Driver {
                 }
                 Intent::Request => Verdict::Again,
             };
+
             // The bill of an interrupted model call is lost, so the call counts at its highest
             // price.
             self.on_report(Report::of(
@@ -159,10 +162,12 @@ impl Driver {
         for (call, verdict) in verdicts {
             self.on_verdict(call, verdict);
         }
+
         if let Some(failure) = freeze {
             self.freeze
                 .get_or_insert_with(|| (failure, self.worker.context.freezes()));
         }
+
         match bill {
             Some(Bill {
                 batch: id,
@@ -181,6 +186,7 @@ impl Driver {
                         .and_then(|batch| batch.calls.first().cloned())
                         .unwrap_or_default(),
                 };
+
                 let text = if cost.is_zero() {
                     format!("{what} ended")
                 } else {
@@ -213,6 +219,7 @@ impl Driver {
             else {
                 return;
             };
+
             let deadline = calls.first().and_then(|call| self.deadline(call));
             let changes = (lane == Lane::Write).then(|| Arc::clone(&self.record.changes));
             self.spawn(lane, move |worker| async move {
@@ -301,6 +308,8 @@ impl Driver {
                 } else {
                     CALLS_MAX
                 };
+
+                // Calls with the same key share a task, up to the limit on its parts.
                 match key.and_then(|key| groups.get_mut(*last_group_of.get(&key)?)) {
                     Some((_, calls)) if calls.len() < parts_max => calls.push(call),
                     _ => {
@@ -312,6 +321,7 @@ impl Driver {
                 }
             }
         }
+
         for (lane, calls) in groups {
             self.open.lanes.entry(lane).or_default().0.push_back(calls);
         }
@@ -366,6 +376,7 @@ impl Driver {
                 },
             );
         }
+
         let (outcome, is_reused) = match verdict {
             Verdict::Finished(outcome) => (outcome, false),
             Verdict::Reused(output) => (Ok(output), true),
@@ -386,6 +397,7 @@ impl Driver {
                 return self.ask(Request::Call(call), Topic::Effect, text, show);
             }
         };
+
         let text = match &outcome {
             Ok(_) if is_reused => format!("{} reused an earlier result", call.id),
             Ok(_) => format!("{} is done", call.id),
@@ -395,6 +407,7 @@ impl Driver {
                 self.redact(&failure.to_string())
             ),
         };
+
         let outcome = match outcome {
             Ok(output) => {
                 self.leases.extend(output.leases);
@@ -407,6 +420,7 @@ impl Driver {
                 ..failure
             }),
         };
+
         self.log(
             &text,
             Event::Finished {

@@ -101,6 +101,7 @@ impl Driver {
         if record.status.state == RunState::Cancelled {
             cancel.cancel();
         }
+
         Self {
             last_step: plan
                 .program
@@ -142,16 +143,19 @@ impl Driver {
     ) {
         let mut freezes = self.worker.context.services.mesh.freezes().watch();
         let mut messages = Vec::new();
+
         if let Some(writing) = writing {
             self.after_commit.push(Box::new(move || drop(writing)));
             self = self.off_thread(Self::restore).await;
         }
+
         loop {
             let received = std::mem::take(&mut messages);
             self = self.off_thread(|driver| driver.turn(received)).await;
             if self.has_ended() && self.open.workers() == 0 && self.disk_problem.is_none() {
                 break;
             }
+
             tokio::select! {
                 _ = inbox.recv_many(&mut messages, MESSAGES_MAX) => {}
                 Ok(()) = freezes.changed() => {}
@@ -159,6 +163,7 @@ impl Driver {
                 () = sleep(TICK), if self.freeze.is_some() || self.disk_problem.is_some() => {}
             }
         }
+
         let view = self.view.borrow().clone();
         let stored = self.worker.context.stored(self.id);
         match blocking(move || view.save(&stored)).await {
@@ -256,11 +261,13 @@ impl Driver {
     fn turn(&mut self, messages: Vec<Message>) {
         let context = Arc::clone(&self.worker.context);
         let mut replies = Vec::<(oneshot::Sender<_>, _)>::new();
+
         // A cancelled call gets no verdict. If its batch were closed first, a crash in between
         // would repeat the call.
         if self.cancel.is_cancelled() {
             self.update_state();
         }
+
         for message in messages {
             match message {
                 Message::Open(admission) => self.open.admissions.push(admission),
@@ -273,6 +280,7 @@ impl Driver {
                 Message::Command(command, reply) => replies.push((reply, self.on_command(command))),
             }
         }
+
         let freezes = context.freezes();
         self.freeze = self
             .freeze
@@ -281,11 +289,14 @@ impl Driver {
         if self.freeze.is_none() && !freezes.is_empty() {
             self.freeze = context.freeze().map(|failure| (failure, freezes));
         }
+
         self.advance();
         self.start_workers();
         self.admit();
         self.update_state();
         self.commit();
+
+        // Clients get their replies only after the commit, so that they learn of a disk problem.
         for (reply, outcome) in replies {
             drop(reply.send(outcome.and_then(|()| self.disk_problem())));
         }
@@ -319,6 +330,7 @@ impl Driver {
                 } else {
                     answer.clone()
                 };
+
                 let request = self.open.asked.remove(&inquiry.subject);
                 let text = format!("answer {question}: {shown}");
                 self.log(&text, Event::Answered { question, answer });
@@ -339,6 +351,7 @@ impl Driver {
                 "the budget is {budget}, but {used} is already spent or reserved"
             )));
         }
+
         let is_stopped = self.record.is_paused
             || !open.failures.is_empty()
             || self.interpreter.unreadable().is_some();
@@ -348,6 +361,7 @@ impl Driver {
                 "the run cannot continue yet: {reason}"
             )));
         }
+
         // Prices may have changed during the wait, so the workers start again.
         open.admissions.clear();
         self.interpreter.read_again();
@@ -355,6 +369,7 @@ impl Driver {
         for failure in &retried {
             self.interpreter.decide(failure, Decision::Retry);
         }
+
         let text = format!(
             "the owner resumed the run with a budget of {budget}; retried steps: {}",
             retried.len()
@@ -368,6 +383,7 @@ impl Driver {
         if !self.is_open() {
             return self.open.admissions.clear();
         }
+
         let tasks = self
             .record
             .batches()
@@ -379,6 +395,7 @@ impl Driver {
             .lanes
             .get(&Lane::Task)
             .map_or(0, |(_, workers)| workers.saturating_sub(tasks));
+
         for admission in std::mem::take(&mut self.open.admissions) {
             let Some(limit) = self
                 .record
@@ -388,6 +405,7 @@ impl Driver {
                 self.open.admissions.push(admission);
                 continue;
             };
+
             let mut text = admission.describe(&self.record.answers);
             let Admission {
                 calls,
@@ -401,11 +419,13 @@ impl Driver {
                 unfunded = unfunded.saturating_sub(1);
                 text = format!("task {} for {text}", id.short());
             }
+
             if let Intent::Write { files, .. } = &intent {
                 for file in files {
                     self.hold(&file.path, file.after);
                 }
             }
+
             let reserved = if limit.is_zero() {
                 String::new()
             } else {
@@ -438,6 +458,7 @@ impl Driver {
         for text in status.reason.iter_mut().chain(detail) {
             *text = visible(&format!("{:.2000}", self.redact(text))).into_owned();
         }
+
         if self.has_ended() {
             self.worker.stop.cancel();
         }
@@ -540,6 +561,7 @@ impl Driver {
             now(),
         );
         let run = &mut view.detail.run;
+
         for bill in self.open.bills.values() {
             run.cost_uftns = run.cost_uftns.saturating_add(bill.cost);
             run.carbon_ug = run.carbon_ug.saturating_add(bill.carbon_ug);
@@ -547,12 +569,14 @@ impl Driver {
                 *unconfirmed.entry(step.clone()).or_default() += count;
             }
         }
+
         if let Some(problem) = &self.disk_problem {
             run.state = RunState::Paused;
             run.reason = Some(problem.clone());
             run.failure = Some(Failure::internal(problem));
             run.ended = None;
         }
+
         run.version = run.version.max(self.view.borrow().detail.run.version + 1);
         view.live = Some(Live {
             observer: self.interpreter.observer(),

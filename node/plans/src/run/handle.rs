@@ -85,6 +85,7 @@ impl Run {
         drop(self.command(Command::Flush).await);
         let view = self.view.borrow().clone();
         let run = self.clone();
+
         blocking(move || {
             let results = view
                 .results(&run.stored())
@@ -153,6 +154,7 @@ impl Run {
         let flushed = self.command(Command::Flush).await;
         let mut view = self.view.borrow().clone();
         let stored = self.stored();
+
         match view.detail.run.state {
             RunState::Cancelled => Ok(view.detail.run),
             RunState::Done => Err(PlanError::Conflict("the run is already done".to_owned())),

@@ -36,6 +36,7 @@ impl Worker {
             Ok(quote) => quote,
             Err(failure) => return Report::of([call], &Verdict::Finished(Err(failure)), None),
         };
+
         let opened = self
             .open(
                 std::slice::from_ref(&call),
@@ -46,6 +47,7 @@ impl Worker {
         let Some((batch, limit)) = opened else {
             return Report::of([call], &Verdict::Again, None);
         };
+
         let is_freeze = self.freeze_test();
         let answer = match kind {
             Some(Kind::Model) => {
@@ -58,6 +60,7 @@ impl Worker {
                 Output::default(),
             )),
         };
+
         // An interrupted answer has no bill, but its first tokens may have been paid.
         let Some((value, output)) = answer else {
             return Report::of(
@@ -69,6 +72,7 @@ impl Worker {
                 }),
             );
         };
+
         let sources = output.sources.clone();
         let bill = Some(Bill {
             cost: output.cost,

@@ -54,11 +54,13 @@ impl Runs {
             runs: Arc::default(),
             starting: Arc::default(),
         };
+
         let services = &runs.context.services;
         DirBuilder::new()
             .recursive(true)
             .mode(0o700)
             .create(services.data_dir.join(CACHE_DIR))?;
+
         let writing = Arc::new(
             Arc::clone(&runs.context.writing)
                 .try_lock_owned()
@@ -74,6 +76,7 @@ impl Runs {
                 }
             }
         }
+
         Ok(runs)
     }
 
@@ -119,6 +122,8 @@ impl Runs {
     pub fn find(&self, prefix: &str) -> Result<Run, PlanError> {
         let runs = self.lock();
         let shown = format!("{prefix:.64}");
+
+        // The ids with this prefix form a range.
         let bound = |filler: &str| {
             format!(
                 "{prefix}{}",
@@ -131,6 +136,7 @@ impl Runs {
                 "{shown:?} is not a run id; use its first hexadecimal digits"
             )));
         };
+
         match runs
             .range(first..=last)
             .take(2)
@@ -193,6 +199,7 @@ impl Runs {
         let definition = Hash::of(json.get().as_bytes());
         self.context.sync(&plan.leases).map_err(io::Error::other)?;
         let journal = RunJournal::create(self.context.stored(id), json);
+
         let is_trial = plan.definition.is_trial;
         let kind = if is_trial { "a trial of " } else { "" };
         let mut text = format!(
@@ -202,6 +209,7 @@ impl Runs {
         for (name, value) in &plan.definition.arguments {
             text += &format!("; argument {}", describe_argument(name, value));
         }
+
         let (mut driver, inbox) = self.driver(id, plan, (journal, RunRecord::default()), false);
         let sequence = self
             .lock()
@@ -218,6 +226,7 @@ impl Runs {
                 is_trial,
             },
         );
+
         driver.commit();
         driver.disk_problem().map_err(io::Error::other)?;
         Ok(self.launch(driver, inbox, None))
@@ -234,6 +243,7 @@ impl Runs {
             }
             record.apply(at, event);
         });
+
         let stored = load_definition(&run);
         let (hash, name) = stored
             .as_ref()
@@ -259,6 +269,7 @@ impl Runs {
                     is_outdated,
                 ))
             });
+
         match restored {
             Ok((journal, plan, is_outdated)) => {
                 let (mut driver, inbox) = self.driver(id, plan, (journal, record), true);
@@ -274,6 +285,7 @@ impl Runs {
                 let reason = format!(
                     "the run cannot be restored: {failure}; check its effects, and cancel it"
                 );
+
                 record.apply(
                     now(),
                     Event::Changed(Status::stopped(RunState::Failed, failure).because(reason)),
@@ -371,6 +383,7 @@ impl Runs {
                 surplus -= 1;
             }
         }
+
         match active.iter().find(|(state, _)| *state == RunState::Failed) {
             _ if active.len() < ACTIVE_MAX => {}
             Some((_, oldest)) => {

@@ -44,6 +44,7 @@ impl Worker {
     /// Makes calls that have the same batch key, and reports a verdict for each. `deadline`
     /// replaces their timeout.
     pub(super) async fn run_task(&self, calls: Vec<Call>, deadline: Option<TimeMs>) {
+        // A batch whose limit was too low runs again, and asks the budget for more.
         let mut next = Some((calls, Demand::Share));
         while let Some((calls, demand)) = next.take() {
             let Some((calls, mut spec, _inputs)) = self.prepare(calls, deadline).await else {
@@ -52,6 +53,7 @@ impl Worker {
             if let Err(verdict) = self.complete_native(&mut spec, &calls).await {
                 return self.report(Report::of(calls, &verdict, None)).await;
             }
+
             let is_local = spec.options.hosts == [self.context.services.mesh.me()];
             let is_free = is_local || matches!(spec.program, Program::Native(_));
             let demand = if is_free {
@@ -62,6 +64,7 @@ impl Worker {
             let Some((id, limit)) = self.open(&calls, Intent::Task, demand).await else {
                 return self.report(Report::of(calls, &Verdict::Again, None)).await;
             };
+
             let remaining_ms = deadline.map(|deadline| deadline.since_ms(now()));
             if remaining_ms == Some(0) {
                 let failure =
@@ -74,6 +77,7 @@ impl Worker {
                     ))
                     .await;
             }
+
             spec.id = id;
             spec.options.timeout_ms = remaining_ms.or(spec.options.timeout_ms);
             spec.options.max_cost_uftns = Some(limit);
@@ -85,6 +89,7 @@ impl Worker {
                 calls: (0..).zip(calls).collect(),
                 is_restored: false,
             };
+
             match self.submit(spec).await {
                 Ok(task) => next = self.follow(&task, followed, is_freeze).await,
                 Err(verdict) => {
@@ -111,12 +116,14 @@ impl Worker {
                 .report(Report::of(followed.calls.into_values(), &verdict, None))
                 .await;
         }
+
         if let Ok(task) = found {
             let Some((calls, _)) = self.follow(&task, followed, self.freeze_test()).await else {
                 return;
             };
             return self.report(Report::of(calls, &Verdict::Again, None)).await;
         }
+
         // A task is stored before it starts, so this one almost certainly never did. But a node
         // also forgets old tasks.
         let lost = Verdict::Unknown("the node restarted and has no record of its task".to_owned());
@@ -125,6 +132,7 @@ impl Worker {
         } else {
             Verdict::Again
         };
+
         self.report(Report::of(
             followed.calls.into_values(),
             &verdict,
@@ -150,10 +158,13 @@ impl Worker {
                     &StorageBudget::default(),
                 )
             };
+
+            // If the batch as a whole is invalid, find the calls that are at fault.
             let mut verdicts = Vec::new();
             if let Ok(spec) = spec(&calls) {
                 return (calls, verdicts, Ok(spec));
             }
+
             let mut valid = Vec::new();
             for call in calls {
                 match spec(std::slice::from_ref(&call)) {
@@ -165,6 +176,7 @@ impl Worker {
             (valid, verdicts, spec)
         })
         .await;
+
         if !verdicts.is_empty() {
             self.report(Report {
                 verdicts,
@@ -172,6 +184,7 @@ impl Worker {
             })
             .await;
         }
+
         if let Ok((
             TaskSpec {
                 program: Program::Agent(query),
@@ -189,6 +202,7 @@ impl Worker {
             })
             .await;
         }
+
         let checked = self.check_tool(&calls.first()?.action);
         match checked.and(spec) {
             Ok((spec, inputs)) => return Some((calls, spec, inputs)),
@@ -231,6 +245,7 @@ impl Worker {
                 .find(|tool| tool.name == wanted.name);
             tool.is_some_and(|tool| Action::of_tool(&wanted.agent, &tool).version == action.version)
         };
+
         let rows = attached
             .callable_rows()
             .into_iter()
@@ -284,6 +299,7 @@ impl Worker {
             }
             pending::<TaskStatus>().await
         });
+
         let mut status = task.status();
         let mut parts_seen = 0;
         while !status.state.has_ended() {
@@ -301,12 +317,14 @@ impl Worker {
                 status = task.changed(status.version) => status,
             };
         }
+
         // The cost is an estimate until it is paid, and the run's budget needs the exact one.
         if !status.bill.owed_uftns.is_zero()
             && let Some(settled) = self.stop.run_until_cancelled(task.settled()).await
         {
             status = settled;
         }
+
         let mut report = self.collect(task, &mut followed, &status).await;
         let failure = status.failure.unwrap_or_else(|| {
             Failure::incomplete(format!("task {} was cancelled", followed.id.short()))
@@ -324,6 +342,7 @@ impl Worker {
                 Demand::MoreThan(lacked),
             ));
         }
+
         if !followed.calls.is_empty() && !self.stop.is_cancelled() {
             report.freeze = is_freeze(&failure).then(|| failure.clone());
             report.verdicts.extend(unfinished(
@@ -345,6 +364,7 @@ impl Worker {
         let me = services.mesh.me();
         let trusts_results = services.ledger.reader().genesis().kind().trusts_reports();
         let may_withdraw = is_running && task.is_sandboxed() && !trusts_results;
+
         let mut results = Vec::new();
         let mut unconfirmed = BTreeMap::new();
         let finished = task.parts(0, None).filter(|row| !row.is_stopped());
@@ -358,6 +378,7 @@ impl Worker {
                 results.push((call, result, task.output(part).await));
             }
         }
+
         let context = Arc::clone(&self.context);
         let is_restored = followed.is_restored;
         let verdicts = results.into_iter().map(move |(call, result, archive)| {
@@ -373,6 +394,7 @@ impl Worker {
             };
             (call, verdict)
         });
+
         let cost = status.bill.cost_uftns;
         let carbon_ug = status.bill.carbon_ug;
         let unconfirmed = is_running.then_some(unconfirmed);
@@ -411,6 +433,7 @@ fn verdict(
         .map_err(Failure::from)
         .and_then(|it| task::output(&context.services, call, &it, &StorageBudget::default()));
     let key = reuse_key(call).filter(|_| is_trusted);
+
     match output.and_then(|output| context.keep(key, output)) {
         Ok(output) if result.run.is_none() => Verdict::Reused(output),
         Err(failure) if is_effect(call) && result.exit.code() == 0 => Verdict::Unknown(format!(
@@ -435,6 +458,7 @@ fn unfinished(
     // sent.
     let is_interrupted =
         is_frozen || followed.is_restored || followed.calls.iter().any(is_doubtful);
+
     let verdicts = followed.calls.into_iter().map(|(part, call)| {
         let own_failure = task.part(part).and_then(|row| row.failure);
         let failure = own_failure.unwrap_or_else(|| failure.clone());

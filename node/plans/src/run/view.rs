@@ -93,6 +93,7 @@ impl View {
             // Starting from the time makes the version increase across restarts, too.
             version: at.0.saturating_mul(1_000),
         };
+
         let questions = record
             .questions()
             .iter()

@@ -59,6 +59,7 @@ impl Worker {
                     .await;
             }
         };
+
         let files: Vec<_> = write.files.iter().map(|it| it.change.clone()).collect();
         let intent = Intent::Write {
             path: write.path.clone(),
@@ -75,6 +76,7 @@ impl Worker {
         else {
             return self.report(Report::of([call], &Verdict::Again, None)).await;
         };
+
         let worker = self.clone();
         let verdict = blocking(move || match worker.apply(&write) {
             Ok(()) => written(&write.path),

@@ -42,6 +42,7 @@ pub(super) fn check_login(
              {reason}; review it with `mesh30k plan approve {id}`"
         ))
     };
+
     if let Some(action) = definition
         .actions
         .iter()
@@ -49,10 +50,12 @@ pub(super) fn check_login(
     {
         return Err(refused(&format!("it calls {}", action.name)));
     }
+
     let program = definition.compile()?;
     if let Some(purpose) = program.purpose.filter(|it| it.needs_attestation()) {
         return Err(refused(&format!("its purpose is {purpose}")));
     }
+
     let memory_mib = job_memory_mib_max(&program);
     if memory_mib > limit_mib {
         return Err(refused(&format!(
@@ -98,6 +101,7 @@ pub(super) fn sign(
             "the budget is {budget_uftns}, but the limit is {BUDGET_MAX}"
         )));
     }
+
     let valid_ms = request.valid_ms.unwrap_or(if plan.schedule.is_some() {
         SCHEDULE_VALID_MS_DEFAULT
     } else {
@@ -110,6 +114,7 @@ pub(super) fn sign(
             "an approval cannot last {valid}; choose from 1 ms to {max}"
         )));
     }
+
     let expires = now.plus_ms(valid_ms);
     let signature = key
         .sign(&message(plan.hash, budget_uftns, now, expires).0)
@@ -138,6 +143,7 @@ pub(super) fn check<'a>(
         ))
     };
     let approval = approval.ok_or_else(|| refused(&format!("plan {id} is not approved")))?;
+
     let message = message(
         hash,
         approval.budget_uftns,
@@ -153,6 +159,7 @@ pub(super) fn check<'a>(
             "the approval of plan {id} is not signed by this node's account"
         )));
     }
+
     if now >= approval.expires {
         return Err(refused(&format!(
             "the approval of plan {id} expired at {}",
@@ -166,6 +173,7 @@ pub(super) fn check<'a>(
             approval.signed_at
         )));
     }
+
     Ok(approval)
 }
 

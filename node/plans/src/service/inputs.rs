@@ -57,6 +57,7 @@ pub(super) fn inspect(program: &Program, source: &str, place: Place<'_>) -> Vec<
         };
         Some(diagnostic(source, step, path, message))
     });
+
     let writes = calls(program, "file.write").filter_map(|step| {
         let (Place::Folder(folder), path) = (place, written_path(step)?) else {
             return None;
@@ -76,6 +77,7 @@ pub(super) fn inspect(program: &Program, source: &str, place: Place<'_>) -> Vec<
                 .to_string(),
         ))
     });
+
     reads.chain(writes).take(ERRORS_MAX).collect()
 }
 
@@ -91,6 +93,7 @@ impl Snapshot {
             leases: Vec::new(),
             bytes: 0,
         };
+
         for path in reads(program)
             .map(|(_, path)| path)
             .collect::<BTreeSet<_>>()
@@ -125,6 +128,7 @@ impl Snapshot {
             );
             Ok(())
         })?;
+
         let listing = Tree::new(entries)
             .map_err(|error| Failure::invalid(error.to_string()))?
             .to_bytes();
@@ -259,6 +263,7 @@ fn diagnostic(source: &str, step: &Step, path: &str, message: String) -> Diagnos
         .take(step.line.saturating_sub(1) as usize)
         .map(str::len)
         .sum();
+
     let rest = source.get(line_start..).unwrap_or_default();
     let (offset, length) = match rest.find(&format!("\"{path}")) {
         Some(offset) => (offset + 1, path.len()),
@@ -266,6 +271,7 @@ fn diagnostic(source: &str, step: &Step, path: &str, message: String) -> Diagnos
     };
     let start = line_start + offset;
     let end = line_start + offset + length;
+
     let before = source.get(..start).unwrap_or_default();
     let line = before.split('\n').count();
     let column = before.chars().rev().take_while(|it| *it != '\n').count() + 1;

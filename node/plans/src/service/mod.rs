@@ -86,6 +86,7 @@ impl Plans {
         let store = Store::open(&services.data_dir)?;
         follow_epoch(&services, &store)?;
         let runs = Runs::open(Arc::clone(&services))?;
+
         let [owner_slots, token_slot] =
             [OWNER_SLOTS, 1].map(|slots| Arc::new(Semaphore::new(slots)));
         let plans = Self(Arc::new(Shared {
@@ -97,6 +98,7 @@ impl Plans {
             scheduling: Mutex::default(),
             approvals: Mutex::default(),
         }));
+
         spawn_restarted("plan-schedules", plans.clone(), |plans| {
             Box::pin(async {
                 plans
@@ -182,12 +184,14 @@ impl Plans {
                 let limit_mib = shared.services.tasks.resources().limits.memory_mib;
                 approval::check_login(&record.row(), &record.definition, limit_mib)?;
             }
+
             let approval = approval::sign(
                 &shared.services.identity.account(),
                 &record.row(),
                 request,
                 now(),
             )?;
+
             let change = |record: &mut Record| {
                 // The store is locked here, so a concurrent revocation is not overwritten.
                 record.check_caller(caller)?;
@@ -216,6 +220,7 @@ impl Plans {
             .await?
             .definition
             .hash;
+
         let _approvals = self.0.approvals.lock().await;
         // The runs end first, so that a crash cannot leave a revoked plan with a run that resumes.
         let mut cancelled = Ok(());
@@ -225,6 +230,7 @@ impl Plans {
                 cancelled = cancelled.and(outcome);
             }
         }
+
         let revoked = self
             .blocking(move |shared| shared.store.revoke(hash).map(|record| shared.row(&record)))
             .await;
@@ -339,6 +345,7 @@ impl Shared {
             folder: self.store.folder_of(record),
             ..record.row()
         };
+
         match (&record.timetable, &record.approval, permission) {
             (Some(timetable), Some(approval), Ok(_)) => {
                 row.next_run = timetable.next(now(), approval.expires);
@@ -381,6 +388,7 @@ impl Shared {
                 is_bound_by_path: record.by_path.contains(path),
             }
         };
+
         let program = definition.compile()?;
         Ok(PlanDetail {
             plan: self.row(record),

@@ -36,6 +36,7 @@ impl Plans {
             tokio::time::sleep(POLL_INTERVAL).await;
             let _turn = self.0.scheduling.lock().await;
             attempts.retain(|_, ended| monotonic().since_ms(*ended) < RETRY_MS);
+
             for (record, due) in self.blocking(Shared::due).await {
                 let plan = record.definition.hash;
                 let (Due::Start(tick) | Due::Skip(tick) | Due::Outdated(tick)) = due;
@@ -43,6 +44,8 @@ impl Plans {
                 if attempts.contains_key(&run) {
                     continue;
                 }
+
+                // Just after the node's start, a run waits for the agents and models that it calls.
                 if monotonic().since_ms(begun) >= GRACE_MS || self.is_ready(&record).await {
                     self.handle(&record, due).await;
                     attempts.insert(run, monotonic());
@@ -71,6 +74,7 @@ impl Plans {
             self.blocking(attribute).await?;
             return run.resume(request).await;
         }
+
         let _turn = self.0.scheduling.lock().await;
         let _approvals = self.0.approvals.lock().await;
         if row.state == RunState::Failed {
@@ -84,6 +88,7 @@ impl Plans {
                 "run {id} of the same schedule is {state}; wait for it to end, or cancel it"
             )));
         }
+
         self.blocking(attribute).await?;
         run.resume(request).await
     }
@@ -95,6 +100,7 @@ impl Plans {
             is_trial: false,
         };
         let activator = record.activator.unwrap_or(Caller::Login);
+
         let (tick, problem) = match due {
             Due::Skip(tick) => (tick, Some("an earlier run had not ended".to_owned())),
             Due::Outdated(tick) => (tick, Some(OUTDATED_REASON.to_owned())),
@@ -109,6 +115,7 @@ impl Plans {
                 started => (tick, started.err().map(|error| error.to_string())),
             },
         };
+
         self.record(
             plan,
             Some(tick),
@@ -125,6 +132,7 @@ impl Plans {
             if let Some(problem) = &problem {
                 tracing::warn!(plan = %plan.short(), problem, "a scheduled run did not start");
             }
+
             let change = |record: &mut Record| {
                 if let (Some(timetable), Some(tick)) = (&mut record.timetable, handled) {
                     timetable.mark(tick);
@@ -147,6 +155,7 @@ impl Plans {
                 .iter()
                 .any(|row| row.name.as_str() == name && row.is_present)
         };
+
         let mut tools = record
             .definition
             .actions
@@ -155,6 +164,7 @@ impl Plans {
         if !services.mesh.not_ready().is_empty() || !tools.all(|tool| is_present(&tool.agent)) {
             return false;
         }
+
         let mut catalog = catalog(services).await;
         let record = Arc::clone(record);
         if let Some(names) = &mut catalog.agents {
@@ -175,6 +185,7 @@ impl Shared {
             // The failed run's plan has been evicted.
             Err(_) => other.definition.schedule.is_some() && other.definition.name == run.name,
         };
+
         let mut active = self
             .runs
             .list()
@@ -198,31 +209,38 @@ impl Shared {
 
     fn due(&self) -> Vec<(Arc<Record>, Due)> {
         let now = now();
-        let due = |record: Arc<Record>| {
-            if record.timetable.as_ref()?.has_clock_gone_back(now) {
-                self.rewind(record.definition.hash, now);
-                return None;
+        let mut all_due = Vec::new();
+        for record in self.store.all() {
+            if let Some(due) = self.due_of(&record, now) {
+                all_due.push((record, due));
             }
-            let is_busy = |tick| {
-                let is_version = |plan| {
-                    self.store
-                        .get(plan)
-                        .is_ok_and(|other| other.is_version_of(&record))
-                };
-                // After a crash, the tick's own run may exist. Starting it again has no effect.
-                let own = run_id(record.definition.hash, tick);
-                self.runs
-                    .list()
-                    .iter()
-                    .any(|run| run.id != own && is_active(run) && is_version(run.plan))
-            };
-            let due =
-                record
-                    .timetable
-                    .as_ref()?
-                    .due(now, record.approval.as_ref()?.expires, is_busy)?;
-            Some((record, due))
-        };
-        self.store.all().into_iter().filter_map(due).collect()
+        }
+        all_due
+    }
+
+    /// Returns what a plan's schedule asks for at `now`. Rewinds it if the clock has gone back.
+    fn due_of(&self, record: &Record, now: TimeMs) -> Option<Due> {
+        let timetable = record.timetable.as_ref()?;
+        if timetable.has_clock_gone_back(now) {
+            self.rewind(record.definition.hash, now);
+            return None;
+        }
+        timetable.due(now, record.approval.as_ref()?.expires, |tick| {
+            self.has_active_run(record, tick)
+        })
+    }
+
+    /// Returns whether any version of a plan has an active run, apart from that of `tick`.
+    fn has_active_run(&self, record: &Record, tick: TimeMs) -> bool {
+        // After a crash, the tick's own run may exist. Starting it again has no effect.
+        let own = run_id(record.definition.hash, tick);
+        self.runs.list().iter().any(|run| {
+            run.id != own
+                && is_active(run)
+                && self
+                    .store
+                    .get(run.plan)
+                    .is_ok_and(|other| other.is_version_of(record))
+        })
     }
 }

@@ -52,6 +52,7 @@ impl Plans {
                 `mesh30k plan run HASH --arg NAME=VALUE`";
             return Err(PlanError::Forbidden(refusal.into()));
         }
+
         let record = self.blocking(move |shared| shared.store.find(&id)).await?;
         let hash = record.definition.hash;
         let schedule = record.definition.schedule.clone();
@@ -65,6 +66,7 @@ impl Plans {
                 run,
             });
         };
+
         // A login may start a schedule again, but that must not replace the owner's arguments with
         // the defaults.
         let arguments = if caller.has_owner_rights() {
@@ -119,6 +121,9 @@ impl Plans {
         let admitted = self.blocking(move |shared| (shared.admit(hash, &arguments), drop(slot)).0);
         let mut plan = admitted.await?;
         Arc::make_mut(&mut plan.definition).is_trial = is_trial;
+
+        // The permission is checked again under the lock, because it may have been revoked
+        // meanwhile.
         let _approvals = self.0.approvals.lock().await;
         self.blocking(move |shared| shared.store.get(hash)?.check_caller(caller))
             .await?;
@@ -140,6 +145,7 @@ impl Shared {
         record: &Record,
     ) -> Result<Permission, PlanError> {
         policy.check(&record.definition.actions)?;
+
         let key = self.services.identity.account();
         let hash = record.definition.hash;
         match approval::check(&key, hash, record.approval.as_ref(), now()) {
@@ -230,24 +236,22 @@ impl Shared {
             .unwrap_or_default();
         let again =
             format!("simulate and approve the plan again with `mesh30k plan run FILE{every}`");
+
         for action in &stored.actions {
             let name = &action.name;
-            let gone = || {
-                format!(
+            let Some(found) = current.iter().find(|it| it.name == *name) else {
+                return Err(Failure::absent(format!(
                     "the tool {name} is gone; attach its MCP server with \
                      `mesh30k agent attach --mcp`"
-                )
+                )));
             };
-            let found = current
-                .iter()
-                .find(|it| it.name == *name)
-                .ok_or_else(|| Failure::absent(gone()))?;
             if (&found.version, &found.tool) != (&action.version, &action.tool) {
                 return Err(Failure::forbidden(format!(
                     "the schema of {name} has changed since the plan was checked; {again}"
                 )));
             }
         }
+
         let folder = Folder::open(&self.services, &stored.folder)?;
         if let Some(error) =
             inputs::inspect(&program, &stored.source, Place::Folder(&folder)).first()
@@ -257,6 +261,7 @@ impl Shared {
                 error.line, error.message
             )));
         }
+
         let Snapshot { inputs, leases, .. } = Snapshot::take(&self.services, &folder, &program)?;
         let mut bound = inputs
             .iter()
@@ -272,6 +277,7 @@ impl Shared {
                 "the input {path:?} has changed since the plan was checked; {again}{hint}"
             )));
         }
+
         // The signature covers only the hash, so the hash must cover what is about to run.
         let definition = Definition {
             inputs,
@@ -283,6 +289,7 @@ impl Shared {
                 "the stored plan does not match its hash; {again}"
             )));
         }
+
         Ok(Prepared {
             definition: Arc::new(definition),
             program: Arc::new(program),

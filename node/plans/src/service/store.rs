@@ -129,6 +129,7 @@ impl Store {
         let folders = data_dir.join(FOLDERS_DIR);
         fs::create_dir_all(&dir)?;
         fs::create_dir_all(&folders)?;
+
         let mut records = Records::new();
         for entry in fs::read_dir(&dir)? {
             let path = entry?.path();
@@ -146,6 +147,7 @@ impl Store {
                 }
             }
         }
+
         Ok(Self {
             dir,
             folders: folders.canonicalize()?,
@@ -159,6 +161,7 @@ impl Store {
             let Some(mut timetable) = record.timetable.clone() else {
                 continue;
             };
+
             let skipped = timetable.restore(now);
             let skip = |record: &mut Record| {
                 record.timetable = Some(timetable);
@@ -253,11 +256,13 @@ impl Store {
             }
             None => victim(&records, &record, runs)?,
         };
+
         let record = self.save(&mut records, record)?;
         if let Some(evicted) = evicted {
             tracing::debug!(plan = %evicted.short(), new_plan = %hash.short(), "evicting a plan to make room");
             self.remove(&mut records, evicted)?;
         }
+
         if let Some(simulation) = simulation {
             write(&self.path(hash, SIMULATION), simulation)?;
         }
@@ -303,6 +308,7 @@ impl Store {
             record.activator = Some(caller);
         }
         let timetable = record.timetable.take().unwrap_or(timetable);
+
         let others = records
             .values()
             .filter(|it| it.timetable.is_some() && it.definition.hash != hash);
@@ -321,6 +327,7 @@ impl Store {
                 },
             )?;
         }
+
         self.save(
             &mut records,
             Record {
@@ -366,6 +373,7 @@ impl Store {
                 )));
             }
         }
+
         let Some(old) = records.remove(&hash) else {
             return Ok(());
         };
@@ -444,9 +452,12 @@ fn victim(
     if !is_full {
         return Ok(None);
     }
+
     let idle = rivals
         .into_iter()
         .filter(|(hash, it)| it.timetable.is_none() && runs.get(hash) != Some(&true));
+
+    // Evict an unapproved plan first, then one without runs, then the oldest.
     let is_approved = |it: &Record| {
         it.approval
             .as_ref()

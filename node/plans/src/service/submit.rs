@@ -91,6 +91,7 @@ impl Plans {
                     .map_err(|errors| rendered(&errors, &name, &source))
             });
             let checked = checked.await?;
+
             let folder = checked.request.folder.clone();
             let folder = folder.unwrap_or_else(|| plans.0.store.folder(checked.folder_id(caller)));
             let detail = Box::pin(plans.store(checked, folder.clone(), caller)).await;
@@ -99,6 +100,7 @@ impl Plans {
                 .await;
             detail
         });
+
         let mut detail = work
             .await
             .map_err(|_| PlanError::Unavailable("the plan was not stored; try again".into()))??;
@@ -124,6 +126,7 @@ impl Plans {
         {
             return detail;
         }
+
         let (record, plan, may_run) = self
             .blocking(move |shared| {
                 let (record, plan) = shared.prepare(checked, folder, caller)?;
@@ -132,11 +135,13 @@ impl Plans {
                 Ok::<_, PlanError>((record, plan, may_run))
             })
             .await?;
+
         let mut simulation = if is_approval_enough && may_run {
             None
         } else {
             Some(simulate(&self.0.services, &plan, is_proposal).await)
         };
+
         let program = Arc::clone(&plan.program);
         self.blocking(move |shared| {
             if let Some(simulation) = &mut simulation {
@@ -147,6 +152,7 @@ impl Plans {
             if is_dry_run {
                 return shared.detail(&record, simulation);
             }
+
             let mut runs = BTreeMap::new();
             for run in &shared.runs.list() {
                 *runs.entry(run.plan).or_default() |= is_active(run);
@@ -175,6 +181,7 @@ impl Shared {
         }
         self.proposer_name(caller)
             .map_err(|failure| PlanError::Forbidden(failure.detail))?;
+
         let folder = self.normalise(&mut request)?;
         let compiled = compile(&request.source, catalog);
         // The simulation would show the token what one of the owner's runs has done.
@@ -187,6 +194,7 @@ impl Shared {
                 "only the node's owner may set `replaces`; remove it".into(),
             ));
         }
+
         Ok(compiled.and_then(|program| {
             let place = folder
                 .as_ref()
@@ -224,6 +232,7 @@ impl Shared {
             .map(Schedule::parse)
             .transpose()?
             .map(String::from);
+
         let bytes: usize = request.files.values().map(String::len).sum();
         let names: usize = request
             .files
@@ -236,9 +245,11 @@ impl Shared {
                  {FILES_BYTES_MAX} and {FILE_NAMES_MAX}; use fewer or smaller files"
             )));
         }
+
         for path in request.files.keys() {
             folder::check(path)?;
         }
+
         let Some(path) = &mut request.folder else {
             return Ok(None);
         };
@@ -247,6 +258,7 @@ impl Shared {
                 "set either `folder` or `files`, not both".into(),
             ));
         }
+
         *path = Folder::resolve(path)?;
         path.to_str().ok_or_else(|| {
             PlanError::Invalid(format!("the path {path:?} is not UTF-8; rename the folder"))
@@ -292,6 +304,7 @@ impl Shared {
                 },
             program,
         } = checked;
+
         if named.is_none() {
             std::fs::create_dir_all(&path).map_err(|error| {
                 Failure::internal(format!("cannot create the plan's folder: {error}"))
@@ -304,12 +317,14 @@ impl Shared {
                 folder.replace(path, &mut text.as_bytes())?;
             }
         }
+
         let Snapshot { inputs, leases, .. } = Snapshot::take(&self.services, &folder, &program)?;
         let by_path = if schedule.is_some() {
             program.inputs.clone()
         } else {
             BTreeSet::new()
         };
+
         let actions = program.actions().into_values().cloned().collect();
         let folder = self.store.portable_folder(&path);
         let arguments = BTreeMap::new();
@@ -325,6 +340,7 @@ impl Shared {
             is_trial: false,
         };
         definition.hash = hash_of(&definition, &by_path);
+
         let record = Record {
             definition: definition.clone(),
             by_path,
@@ -383,6 +399,7 @@ pub(super) fn hash_of(definition: &Definition, by_path: &BTreeSet<String>) -> Ha
         arguments: _,
         is_trial: _,
     } = definition;
+
     let actions: Vec<_> = actions
         .iter()
         .map(|action| (&action.name, &action.version, &action.tool))
@@ -391,6 +408,7 @@ pub(super) fn hash_of(definition: &Definition, by_path: &BTreeSet<String>) -> Ha
         .iter()
         .map(|(path, value)| (path, (!by_path.contains(path)).then_some(value)))
         .collect();
+
     let all = serde_json::to_vec(&(
         name,
         source,

@@ -32,12 +32,14 @@ pub(super) fn cases(program: &Program, flow: &Flow<'_>, place: &Place<'_>) -> Ve
             largest.insert((*name).to_owned(), Value::File(file));
         }
     }
+
     let chosen = ["model", "agent"]
         .into_iter()
         .find_map(|name| Some((name, program.choices(place.step, name)?)));
     let Some((name, choices)) = chosen else {
         return vec![largest];
     };
+
     let case = |choice: &String| {
         let mut case = largest.clone();
         case.insert(name.to_owned(), Value::text(choice));

@@ -86,6 +86,7 @@ async fn agent(
             services.tasks.agent_price(query).await?
         }
     };
+
     let host = Candidate {
         is_local: own.is_some(),
         ..market.outlook.own
@@ -94,6 +95,7 @@ async fn agent(
         Skill::Infer => bill_tokens(market, &host, rate, CallLoad::SINGLE, None, call),
         Skill::Run | Skill::Review => market.bill(&host, rate, 0, 0),
     };
+
     let call_ms = own
         .as_ref()
         .and_then(|row| row.work_us)
@@ -120,6 +122,7 @@ async fn ask_model(
     let server = servers.iter().max_by_key(|server| server.price_uftns);
     let server =
         server.ok_or_else(|| Failure::not_found(format!("no node serves the model {name} now")))?;
+
     let host = host_or_own(market, server.host);
     let parameters = servers
         .iter()
@@ -128,6 +131,7 @@ async fn ask_model(
     let bills = calls
         .iter()
         .map(|call| bill_tokens(market, &host, server.price_uftns, load, parameters, call));
+
     let slots: u64 = servers.iter().map(|server| u64::from(server.slots)).sum();
     let call_ms = answer_tokens(first) * 1_000
         / u64::from(server.tokens_per_s.unwrap_or(TOKENS_PER_S).max(1));
@@ -172,6 +176,7 @@ fn bill_tokens(
         bytes.fold(0, u64::saturating_add) / BYTES_PER_TOKEN,
         answer_tokens(call),
     );
+
     // The model's size changes the reported emissions, but not the charge for them.
     let carbon_ug = carbon_ug(
         Energy::of_tokens(tokens, parameters).energy_mj,

@@ -36,6 +36,7 @@ pub(super) fn effects(report: &Report<'_>) -> Vec<Effect> {
         if action.hazard < Hazard::Medium {
             continue;
         }
+
         let given = action
             .parameters
             .iter()
@@ -51,6 +52,7 @@ pub(super) fn effects(report: &Report<'_>) -> Vec<Effect> {
             bytes_left = bytes_left.saturating_sub(shown.len());
             format!("{name}={shown}")
         });
+
         let description = format!("{}({})", action.name, shown.collect::<Vec<_>>().join(", "));
         let step = place.step.path.clone();
         let is_conditional = place.is_conditional;
@@ -75,6 +77,7 @@ pub(super) fn disclosures(report: &Report<'_>) -> Vec<Disclosure> {
     sources.sort_by_key(|(index, _)| {
         report.flow.steps[*index].step.action().and_then(Kind::of) != Some(Kind::Read)
     });
+
     let reached = report
         .flow
         .reach(sources.iter().map(|(index, _)| *index), SOURCES_MAX + 1);
@@ -86,6 +89,7 @@ pub(super) fn disclosures(report: &Report<'_>) -> Vec<Disclosure> {
             .values()
             .chain([&place.control, &place.start]);
         let found: BTreeSet<_> = nodes.flat_map(|node| &reached[*node]).collect();
+
         let mut names = Vec::new();
         for name in found
             .iter()
@@ -99,6 +103,7 @@ pub(super) fn disclosures(report: &Report<'_>) -> Vec<Disclosure> {
         if found.len() > SOURCES_MAX {
             names.push("and more".to_owned());
         }
+
         // A directory's size is only that of its listing.
         let mut has_directory = false;
         let mut look = |leaf: &Value| has_directory |= matches!(leaf, Value::Directory(_));
@@ -108,6 +113,7 @@ pub(super) fn disclosures(report: &Report<'_>) -> Vec<Disclosure> {
         let is_known = !has_directory
             && report.has_seen_all_calls(index)
             && report.flow.has_exact_arguments(index, None);
+
         Some(Disclosure {
             step: place.step.path.clone(),
             to,
@@ -280,6 +286,7 @@ fn recipient(program: &Program, step: &Step, action: &Action) -> Option<String> 
         Some(choices) => choices.join(" or "),
         None => word(step, parameter).unwrap_or(default).to_owned(),
     };
+
     Some(match Kind::of(action)? {
         Kind::Wasm if word(step, "on") != Some("local") => "any host".to_owned(),
         Kind::Native => native_recipients(step)?.to_owned(),

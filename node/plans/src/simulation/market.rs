@@ -133,11 +133,14 @@ impl Market {
         let mut hosts: Vec<_> = candidates.iter().map(idle).collect();
         let mut own = idle(&self.outlook.own);
         let slots: usize = hosts.iter().map(|host| host.free_at_ms.len()).sum();
+
         let mut scheduler = Scheduler::new(prefer);
         let mut running = BinaryHeap::new();
         scheduler.set_candidates(candidates.to_vec());
         let mut total = Estimate::default();
         let mut placed = 0;
+
+        // A discrete-event simulation: place as many parts as fit, then advance to the next end.
         loop {
             let now_ms = total.time_ms;
             while let Some((part, chosen)) = parts.get(placed).and_then(|part| {
@@ -152,6 +155,7 @@ impl Market {
                 let Some(host) = hosts.iter().position(|host| host.quoted.id == chosen.id) else {
                     break;
                 };
+
                 let run_ms = part.fuel / self.fuel_per_ms() + LOCAL_PART_MS;
                 let delay_ms = if chosen.is_local {
                     0
@@ -159,6 +163,7 @@ impl Market {
                     REMOTE_PART_MS + part.input_bytes / FETCH_BYTES_PER_MS
                 };
                 let ran_at_ms = hosts[host].occupy(now_ms.saturating_add(delay_ms), run_ms);
+
                 let verifier = if hosts[0].quoted.is_local {
                     &mut hosts[0]
                 } else {
@@ -171,6 +176,7 @@ impl Market {
                 } else {
                     ran_at_ms
                 };
+
                 running.push(Reverse(Attempt {
                     end_ms,
                     host,
@@ -178,6 +184,7 @@ impl Market {
                     run_ms,
                 }));
                 scheduler.on_started(chosen.id);
+
                 let percent = if now_ms == 0 { 100 } else { BUSY_RATE_PERCENT };
                 let rate = Uftns(chosen.rate.0.saturating_mul(percent) / 100);
                 let bill = self.bill(&chosen, job_price(rate, part.fuel), part.fuel, 0);
@@ -187,6 +194,7 @@ impl Market {
                 self.busy_ms += run_ms as f64 / slots as f64;
                 placed += 1;
             }
+
             let Some(Reverse(Attempt {
                 end_ms,
                 host,
@@ -201,6 +209,7 @@ impl Market {
                     .fold(0, u64::saturating_add);
                 return total;
             };
+
             scheduler.on_ended(hosts[host].quoted.id);
             scheduler.on_result(hosts[host].quoted.id, run_ms, end_ms - start_ms);
             total.time_ms = end_ms;

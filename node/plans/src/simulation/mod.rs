@@ -100,10 +100,12 @@ pub(crate) async fn simulate(
     let services = Arc::clone(services);
     let runtime = Handle::current();
     let _guard = stop.clone().drop_guard();
+
     blocking(move || {
         let mut report = Report::new(&plan.program, plan.definition.schedule.is_some());
         let mut writes = Writes::new(&services, &plan.definition);
         let mut busy_ms = 0;
+
         match outlook {
             Ok(outlook) => {
                 let services = &services;
@@ -131,6 +133,7 @@ pub(crate) async fn simulate(
                     leases,
                     result_bytes_left,
                 };
+
                 simulator.run(if is_proposal {
                     PROPOSAL_BYTES_MAX
                 } else {
@@ -142,6 +145,7 @@ pub(crate) async fn simulate(
             }
             Err(error) => report.warn_of_plan(format!("there is no estimate: {error}")),
         }
+
         let writes = writes.finish(&services, &plan.definition, &mut report);
         let account = services
             .ledger
@@ -153,6 +157,7 @@ pub(crate) async fn simulate(
         let balance = account
             .ok()
             .map(|account| account.unwrap_or_default().balance);
+
         Simulation {
             writes,
             ..report.finish(busy_ms, balance)
@@ -171,12 +176,14 @@ impl Simulator<'_> {
             contents,
             processed_bytes_max,
         );
+
         loop {
             let requests = interpreter.advance();
             let mut batches = BTreeMap::<_, Vec<_>>::new();
             if requests.is_empty() {
                 break;
             }
+
             for request in requests {
                 match request {
                     Request::Call(call) => batches
@@ -186,14 +193,14 @@ impl Simulator<'_> {
                     Request::Failure(FailedStep {
                         id, step, failure, ..
                     }) => {
-                        self.report
-                            .flow
-                            .index(&step)
-                            .inspect(|index| self.report.on_failure(*index, &failure.to_string()));
+                        if let Some(index) = self.report.flow.index(&step) {
+                            self.report.on_failure(index, &failure.to_string());
+                        }
                         interpreter.decide(&id, Decision::Skip);
                     }
                 }
             }
+
             for (index, calls) in batches
                 .into_iter()
                 .filter_map(|(index, calls)| Some((index?, calls)))
@@ -205,6 +212,7 @@ impl Simulator<'_> {
                         .report
                         .on_stopped(format!("the simulation has reached its limit of {limit}"));
                 }
+
                 if !outcomes.iter().flatten().all(Value::is_known) {
                     self.report.flow.mark_inexact(index);
                 }
@@ -213,6 +221,7 @@ impl Simulator<'_> {
                 }
             }
         }
+
         if let Some(failure) = interpreter
             .end()
             .and_then(Result::err)
@@ -253,6 +262,7 @@ impl Simulator<'_> {
                             is_over(stop, started)
                         });
                 }
+
                 calls
                     .iter()
                     .map(|call| {
@@ -276,6 +286,7 @@ impl Simulator<'_> {
     fn estimate_callees(&mut self, index: usize, kind: Option<Kind>, calls: &[Call]) {
         let flow = &self.report.flow;
         let cases = arguments::cases(&self.plan.program, flow, &flow.steps[index]);
+
         let mut highest = Estimate::default();
         for case in &cases {
             let calls: Vec<_> = calls
@@ -308,12 +319,14 @@ impl Simulator<'_> {
             );
             return Ok(Value::Unknown);
         }
+
         let output = files::compute(
             self.services,
             &self.plan.definition,
             call,
             self.result_bytes_left,
         )?;
+
         if Kind::of(&call.action) != Some(Kind::Read) {
             self.result_bytes_left = self
                 .result_bytes_left

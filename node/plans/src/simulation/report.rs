@@ -80,6 +80,7 @@ impl<'a> Report<'a> {
                     tally
                         .bytes
                         .saturating_add(if is_setting { 0 } else { bytes_of(value) });
+
                 let (values, omitted) = tally.values.entry(name.clone()).or_default();
                 match values.contains(value) {
                     true => {}
@@ -160,6 +161,7 @@ impl<'a> Report<'a> {
             time_ms: self.critical_path_ms(&self.program.steps).max(busy_ms),
             ..sum
         };
+
         let cost = total.cost_uftns;
         let budget = self.program.budget;
         if cost > budget {
@@ -174,6 +176,7 @@ impl<'a> Report<'a> {
                  {HOW_TO_GET_FUNDS}"
             ));
         }
+
         let steps: Vec<_> = (0..self.tallies.len())
             .filter_map(|index| self.row(index))
             .collect();
@@ -182,6 +185,7 @@ impl<'a> Report<'a> {
             |tally: &Tally| tally.is_guess && tally.warning.is_none() && tally.failure.is_none();
         let guessed = self.names(|index| is_guess(&self.tallies[index]));
         let variable = self.names(|index| self.cost_depends_on_arguments(index));
+
         let mut warnings = permissions(self.program);
         warnings.append(&mut self.warnings);
         warnings.extend(variable.map(|names| {
@@ -202,6 +206,7 @@ impl<'a> Report<'a> {
                  a sample"
             )
         }));
+
         Simulation {
             total,
             steps,

@@ -47,6 +47,7 @@ pub(super) fn bytes_of(value: &Value) -> u64 {
 pub(super) fn choose(sizes: &[u64], count: usize) -> Vec<usize> {
     let mut order: Vec<usize> = (0..sizes.len()).collect();
     order.sort_by_key(|position| sizes[*position]);
+
     let count = count.min(sizes.len());
     let last = sizes.len().saturating_sub(1);
     let rank = |number: usize| (number * last).checked_div(count - 1).unwrap_or(last / 2);
@@ -63,6 +64,7 @@ pub(super) fn parallel_max(call: &Call, limit_mib: Option<u64>) -> Result<usize,
     let Some(limit_mib) = limit_mib else {
         return Ok(SAMPLES_MAX);
     };
+
     let defaults = Limits::default();
     let memory_bytes = match call.arguments.get("memory") {
         Some(Value::Number(bytes)) => *bytes as u64,
@@ -75,6 +77,7 @@ pub(super) fn parallel_max(call: &Call, limit_mib: Option<u64>) -> Result<usize,
              lower `memory`, or ask the node's owner to simulate the plan"
         )));
     }
+
     let needed_mib = memory_mib + defaults.output_bytes.div_ceil(1 << 20);
     Ok((limit_mib / needed_mib).clamp(1, SAMPLES_MAX as u64) as usize)
 }
@@ -129,6 +132,7 @@ impl Samples {
             (*size as f64, (sums[column] / count) as f64)
         };
         let below = self.sums.range(..input_bytes).next_back().map(mean);
+
         let predicted = match (
             below,
             self.sums.range(input_bytes..).next().map(mean),

@@ -51,16 +51,17 @@ impl Simulator<'_> {
     pub(super) fn sandbox(&mut self, index: usize, calls: &[Call]) -> Vec<Value> {
         let mut entries = self.entries(index, calls);
         self.recall(index, calls, &mut entries);
+
         let mut seen = BTreeSet::new();
         let mut runnable = Vec::new();
         for (position, entry) in entries.iter().enumerate() {
-            runnable.extend(
-                entry
-                    .job
-                    .filter(|hash| seen.insert(*hash))
-                    .map(|_| position),
-            );
+            if let Some(hash) = entry.job
+                && seen.insert(hash)
+            {
+                runnable.push(position);
+            }
         }
+
         // Cached calls may be chosen too, so a second simulation runs nothing and gives the same
         // estimate.
         let sizes: Vec<_> = runnable
@@ -71,6 +72,7 @@ impl Simulator<'_> {
             .into_iter()
             .map(|number| runnable[number])
             .collect();
+
         let missing = chosen
             .iter()
             .filter(|position| entries[**position].result.is_none());
@@ -81,6 +83,7 @@ impl Simulator<'_> {
                 .collect::<Vec<_>>(),
         );
         self.recall(index, calls, &mut entries);
+
         let results = chosen
             .iter()
             .filter_map(|position| entries[*position].result.as_ref());
@@ -91,6 +94,7 @@ impl Simulator<'_> {
             self.report
                 .warn(index, &format!("was not fully simulated, because {detail}"));
         }
+
         self.extrapolate(index, calls, entries, fuel_min)
     }
 
@@ -111,6 +115,7 @@ impl Simulator<'_> {
             }
         };
         let mut entries: Vec<_> = calls.iter().map(input).collect();
+
         for (positions, batch) in batches(calls) {
             if self.storage.is_spent() {
                 break;
@@ -154,6 +159,7 @@ impl Simulator<'_> {
             if self.is_over() {
                 continue;
             }
+
             let cached = self.services.tasks.cached(job);
             let Some(PartResult {
                 output,
@@ -166,6 +172,7 @@ impl Simulator<'_> {
             let Ok(archive) = self.services.lease(output) else {
                 continue;
             };
+
             self.market.measure(run.fuel, run.wall_us);
             let output = self.read(index, call, &archive);
             if output.is_known() {
@@ -215,6 +222,7 @@ impl Simulator<'_> {
                 return None;
             }
         };
+
         let mut fuel_min = None;
         for (_, batch) in calls.chunks(parallel).flat_map(batches) {
             // Later steps need time too.
@@ -225,6 +233,7 @@ impl Simulator<'_> {
             {
                 break;
             }
+
             self.sampler.tasks += 1;
             match self.wait(self.run_task(&batch, timeout_ms)) {
                 Some(Ok(Some(archives))) => self.keep(archives),
@@ -319,6 +328,7 @@ impl Simulator<'_> {
         let samples = steps.entry(index).or_default();
         let is_exact = flow.has_exact_arguments(index, None);
         let has_exact_rest = flow.has_exact_arguments(index, Some("stdin"));
+
         let mut parts = Vec::new();
         let mut values = Vec::new();
         let mut credited = BTreeSet::new();
@@ -340,6 +350,7 @@ impl Simulator<'_> {
                 is_exact || has_real_input && job.is_some_and(|hash| credited.insert(hash));
             let is_free =
                 is_real && result.is_some() && step.constant("cache") != Some(&Value::Bool(false));
+
             let (value, fuel) = match result {
                 Some((output, fuel)) => {
                     if is_real && let Some(content) = output.content() {
@@ -358,6 +369,7 @@ impl Simulator<'_> {
                     (value, samples.fuel(input_bytes))
                 }
             };
+
             is_guess |= fuel.is_none();
             let latest = fuel_by_program.entry(hash_of("program")).or_default();
             *latest = fuel.unwrap_or(*latest);
@@ -369,6 +381,7 @@ impl Simulator<'_> {
             }
             values.push(value);
         }
+
         self.report.tallies[index].is_guess |= is_guess;
         let word = |name| {
             if let Some(Value::Text(text)) = step.constant(name) {
@@ -377,6 +390,7 @@ impl Simulator<'_> {
                 ""
             }
         };
+
         let hosts = self.market.hosts(word("on"));
         if hosts.is_empty() && !parts.is_empty() {
             self.report.warn(
@@ -384,6 +398,7 @@ impl Simulator<'_> {
                 "has no estimate, because no host that it may use has answered",
             );
         }
+
         let prefer = match word("prefer") {
             "cheap" => Prefer::Cheap,
             "green" => Prefer::Green,

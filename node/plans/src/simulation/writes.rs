@@ -61,6 +61,7 @@ impl Writes {
             self.incomplete.insert(index);
             return;
         }
+
         let argument = |name| {
             let node = report.flow.steps[index].arguments.get(name);
             if node.is_some_and(|node| report.flow.is_exact(*node)) {
@@ -73,10 +74,12 @@ impl Writes {
             self.incomplete.insert(index);
             return;
         };
+
         let Some(Value::Directory(root)) = argument("from") else {
             let content = argument("from");
             return self.add_file(services, plan, report, index, (&path, content));
         };
+
         let Ok((tree, _leases)) = services.blobs.tree(services.mesh.me(), root) else {
             self.incomplete.insert(index);
             return;
@@ -110,6 +113,7 @@ impl Writes {
                 "only the first {FILES_MAX} written files are listed by name"
             ));
         }
+
         for index in 0..report.flow.steps.len() {
             let Body::Call { action, arguments } = &report.flow.steps[index].step.body else {
                 continue;
@@ -127,6 +131,7 @@ impl Writes {
                 }
             }
         }
+
         self.listed.sort_by_key(|(index, _)| *index);
         self.listed.into_iter().map(|(_, row)| row).collect()
     }
@@ -166,6 +171,7 @@ impl Writes {
         let (path, content) = file;
         let step = report.flow.steps[index].step;
         let is_append = step.constant("append") == Some(&Value::Bool(true));
+
         // Unknown content may be a directory, whose files replace those in an existing directory.
         let directory = path.trim_end_matches('/');
         let is_directory =
@@ -173,6 +179,7 @@ impl Writes {
         let inside = (content.is_none() && self.folder.as_ref().is_ok_and(is_directory))
             .then(|| format!("{directory}/*"));
         let path = inside.as_deref().unwrap_or(path);
+
         let opened = self
             .folder
             .as_ref()
@@ -189,6 +196,7 @@ impl Writes {
             Ok(None) => Some(String::new()),
             Err(_) => None,
         };
+
         if let Some(input) = plan.inputs.keys().find(|input| overlaps(path, input)) {
             let what = if input.ends_with(".wasm") {
                 "program"
@@ -202,6 +210,7 @@ impl Writes {
         } else if exists && old.as_ref() == Some(&plan.source) {
             report.warn(index, &format!("overwrites the plan itself, {path}"));
         }
+
         let new = content.and_then(|content| text_of(files::open(services, content).ok()?));
         let diff = old.zip(new).map(|(old, new)| {
             let new = if is_append {
@@ -211,6 +220,7 @@ impl Writes {
             };
             diff(exists.then_some(path), path, &old, &new)
         });
+
         FileWrite {
             step: step.path.clone(),
             path: format!("{path:.1000}"),

@@ -44,12 +44,14 @@ impl Checker<'_> {
                     its MCP server attached"
                     .to_owned(),
             };
+
             self.report(
                 span.error(format!("unknown action `{}`", clip(name)))
                     .help(help),
             );
             return None;
         };
+
         if let Some(entry) = self.catalog.denial(action) {
             let help = format!(
                 "the policy has the entry `{entry}`; use another action, or ask the node's owner"
@@ -59,6 +61,7 @@ impl Checker<'_> {
                     .help(help),
             );
         }
+
         Some(Arc::clone(
             self.actions
                 .entry(name.to_owned())
@@ -74,6 +77,7 @@ impl Checker<'_> {
         span: Span,
         fields: &mut Vec<Field>,
     ) -> Arguments {
+        // Forget the earlier uses of `item`, to learn whether an argument uses it.
         let each = Field::find(fields, "each").map(|each| each.value.span);
         let item = if each.is_some() {
             self.locals.iter().rposition(|local| local.name == "item")
@@ -83,12 +87,14 @@ impl Checker<'_> {
         if let Some(item) = item {
             self.locals[item].is_used = false;
         }
+
         let mut arguments = Arguments::new();
         let mut has_unknown = false;
         for field in fields.iter_mut().filter(|field| !field.is_modifier()) {
             if self.has_stopped() {
                 break;
             }
+
             let Word { text: name, span } = &field.name;
             let Some(parameter) = action.parameter(name) else {
                 let known = action
@@ -103,18 +109,23 @@ impl Checker<'_> {
                 has_unknown = true;
                 continue;
             };
+
             if parameter.is_constant
                 && let Some(typed) = self.chosen_argument(action, field)
             {
                 arguments.insert(name.clone(), typed);
                 continue;
             }
+
             let typed = self.argument(parameter, &field.value);
             if parameter.is_constant || name == "path" {
                 self.show_constants(&typed, &mut field.value);
             }
             arguments.insert(name.clone(), self.built_in_argument(action, field, typed));
         }
+
+        // A missing argument is `item` if the action allows that. After an unknown name, it is not
+        // reported, because the name may be its misspelling.
         for parameter in &action.parameters {
             let name = parameter.name.as_str();
             let is_implied = ITEM_PARAMETERS.contains(&(&action.name, name))
@@ -168,6 +179,7 @@ impl Checker<'_> {
                 "list the `choices` of `{name}`, so that an approver sees them"
             ))));
         };
+
         for choice in &choices {
             // A simulation repeats the choices for each step.
             self.charge(PART_BYTES + 4 * choice.len(), field.value.span);
@@ -209,10 +221,12 @@ impl Checker<'_> {
                 describe(wanted)
             ))
         };
+
         if !typed.kind.fits(wanted) {
             let help = self.conversion_help(&typed, wanted);
             return self.report(mismatch(&typed.kind.to_string()).help(help));
         }
+
         match (typed.constant(), wanted) {
             (None, _) | (_, Type::Any) => typed,
             (Some(Value::Number(_)), Type::Size | Type::Duration) if typed.kind == Kind::Number => {

@@ -39,6 +39,7 @@ impl Checker<'_> {
         {
             return typed;
         }
+
         let checked = match (action.name.as_str(), field.name.text.as_str(), &node.form) {
             (_, "from" | "stdin" | "show", Form::Text(name)) if self.is_visible(name) => Err(span
                 .error(format!(
@@ -91,6 +92,7 @@ impl Checker<'_> {
                 .help("leave it out to select all agents")),
             _ => Ok(()),
         };
+
         match checked {
             Ok(()) => typed,
             Err(diagnostic) => self.report(diagnostic),
@@ -103,6 +105,7 @@ impl Checker<'_> {
                 choose the program";
             return self.report(span.error("`program` must be a constant").help(help));
         };
+
         if typed.file.is_none() && BUILT_IN_PROGRAMS.contains(&name) {
             return typed;
         }
@@ -119,6 +122,7 @@ impl Checker<'_> {
                     .help(help),
             );
         }
+
         let read = self.implied_read(name, span);
         self.program_paths
             .extend(read.file.as_deref().map(str::to_owned));
@@ -129,6 +133,7 @@ impl Checker<'_> {
         let json = schema
             .to_json(&NoFiles)
             .map_err(|error| span.error(error.to_string()))?;
+
         if self.schemas.insert(json.to_string()) {
             if self.schemas.len() > SCHEMAS_MAX {
                 return Err(span
@@ -241,9 +246,11 @@ fn check_mounts(node: &Node, kind: &Kind) -> Result<(), Diagnostic> {
     } else {
         &[]
     };
+
     if mounts.len() > MOUNTS_MAX {
         return Err(node.span.error(JobError::Mounts(mounts.len()).to_string()));
     }
+
     for path in mounts.keys() {
         let is_below = |directory| format!("{path}/").starts_with(&format!("{directory}/"));
         let is_absolute = path
@@ -254,6 +261,7 @@ fn check_mounts(node: &Node, kind: &Kind) -> Result<(), Diagnostic> {
             return Err(span.error(JobError::MountPath(clip(path)).to_string()));
         }
     }
+
     for field in fields {
         refuse_file_name(&field.value)?;
     }

@@ -233,24 +233,13 @@ impl<'a> Checker<'a> {
 
     /// Replaces an operation on constants with its result.
     pub(super) fn fold(&mut self, expression: Expression, kind: Kind, span: Span) -> Typed {
-        let is_constant = |operand: &Expression| matches!(operand, Expression::Constant(_));
-        let can_fold = match &expression {
-            Expression::Constant(_) | Expression::Name(_) | Expression::Error(_) => false,
-            Expression::Template(all) | Expression::List(all) | Expression::Function(_, all) => {
-                all.iter().all(is_constant)
-            }
-            Expression::Record(fields) => fields.iter().all(|(_, field)| is_constant(field)),
-            Expression::Index(left, right) | Expression::Binary(_, left, right) => {
-                is_constant(left) && is_constant(right)
-            }
-            Expression::Not(operand) => is_constant(operand),
-        };
         if self.has_stopped() {
             return Typed::invalid();
         }
-        if !can_fold {
+        if !can_fold(&expression) {
             return Typed::new(expression, kind);
         }
+
         match evaluate_constant(&expression, &Type::Any) {
             Err(error) => self.report(span.error(error.to_string())),
             Ok(value) => {
@@ -262,5 +251,21 @@ impl<'a> Checker<'a> {
 
     pub(super) fn line(&self, span: Span) -> u32 {
         self.line_breaks.partition_point(|at| *at < span.start) as u32 + 1
+    }
+}
+
+/// Returns whether `expression` is an operation whose operands are all constants.
+fn can_fold(expression: &Expression) -> bool {
+    let is_constant = |operand: &Expression| matches!(operand, Expression::Constant(_));
+    match expression {
+        Expression::Constant(_) | Expression::Name(_) | Expression::Error(_) => false,
+        Expression::Template(all) | Expression::List(all) | Expression::Function(_, all) => {
+            all.iter().all(is_constant)
+        }
+        Expression::Record(fields) => fields.iter().all(|(_, field)| is_constant(field)),
+        Expression::Index(left, right) | Expression::Binary(_, left, right) => {
+            is_constant(left) && is_constant(right)
+        }
+        Expression::Not(operand) => is_constant(operand),
     }
 }

@@ -61,6 +61,7 @@ impl Checker<'_> {
             Form::Function(name, arguments) => return self.function(name, arguments),
             Form::Call(action, arguments) => return self.nested_call(action, arguments),
         };
+
         self.fold(expression, kind, node.span)
     }
 
@@ -81,6 +82,7 @@ impl Checker<'_> {
             }
             Some(Expression::Constant(Value::text(&std::mem::take(text))))
         };
+
         for part in parts {
             match part {
                 Part::Text(text) => pending.push_str(text),
@@ -114,6 +116,8 @@ impl Checker<'_> {
 
     fn binary(&mut self, operator: Operator, left: &Node, right: &Node, span: Span) -> Typed {
         let user = format!("`{}`", symbol(operator).0);
+
+        // These operators may skip their right side, so no call may be nested in it.
         let refusal = self.nesting.refusal;
         let mut first = self.expression(left);
         if let Operator::And | Operator::Or | Operator::Default = operator {
@@ -121,6 +125,7 @@ impl Checker<'_> {
         }
         let mut second = self.expression(right);
         self.nesting.refusal = refusal;
+
         let kind = match operator {
             Operator::Default => first.kind.clone().or(second.kind.clone()),
             Operator::And | Operator::Or => {
@@ -159,6 +164,7 @@ impl Checker<'_> {
                             .help(help),
                     );
                 }
+
                 if !can_be_equal(&first.kind, &second.kind) && operator != Operator::Divide {
                     return self.report(
                         span.error(format!("{user} cannot combine a size and a duration")),
@@ -167,6 +173,7 @@ impl Checker<'_> {
                 calculated(operator, &first.kind, &second.kind)
             }
         };
+
         self.fold(
             Expression::Binary(operator, first.expression.into(), second.expression.into()),
             kind,
@@ -190,6 +197,7 @@ impl Checker<'_> {
                     .help(help),
             );
         }
+
         let count = known.map_or(1, |entry| entry.2);
         let node = match nodes.first() {
             Some(node) if nodes.len() == count => node,
@@ -203,6 +211,7 @@ impl Checker<'_> {
                 return self.report(name.span.error(message));
             }
         };
+
         let Some(&(function, ..)) = known else {
             return if name.text == "file" {
                 self.file(node)
@@ -210,6 +219,7 @@ impl Checker<'_> {
                 self.error_of(node)
             };
         };
+
         let arguments: Vec<_> = nodes.iter().map(|node| self.expression(node)).collect();
         match applied(function, &arguments[0].kind) {
             Ok(kind) => {
@@ -319,6 +329,7 @@ fn applied(function: Function, first: &Kind) -> Result<Kind, &'static str> {
         Kind::Any => Some(first),
         _ => None,
     };
+
     match (function, item) {
         (Function::Contains, _) if is_text || item.is_some() => Ok(Kind::Bool),
         (Function::Len, _) if is_text || item.is_some() => Ok(Kind::Number),

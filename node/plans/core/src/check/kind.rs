@@ -60,6 +60,8 @@ impl Kind {
         let Some(Value::Text(name)) = schema.get("type") else {
             return Self::Any;
         };
+
+        // With one of these keywords, `items` and `properties` do not describe the whole value.
         let open = [
             "additionalProperties",
             "patternProperties",
@@ -73,6 +75,7 @@ impl Kind {
         let is_simple = open
             .iter()
             .all(|key| schema.get(*key).is_none_or(|it| *it == Value::Bool(false)));
+
         match (&**name, schema.get("properties")) {
             ("boolean", _) => Self::Bool,
             ("number" | "integer", _) => Self::Number,

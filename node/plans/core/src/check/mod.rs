@@ -46,11 +46,13 @@ pub fn compile(source: &str, catalog: &Catalog) -> Result<Program, Vec<Diagnosti
                 .help("`mesh30k plan examples` lists plans to start from"),
         );
     }
+
     let setting = |name| Field::find(&plan.settings, name).map(|field| &field.value);
     if let Some(node) = setting("parameters") {
         checker.declare_parameters(node);
     }
     checker.statements(&plan.block);
+
     // The settings come first in the source, so they cannot use the names of steps.
     let steps = std::mem::take(&mut checker.frame).steps;
     let inputs = setting("inputs")
@@ -58,6 +60,7 @@ pub fn compile(source: &str, catalog: &Catalog) -> Result<Program, Vec<Diagnosti
         .unwrap_or_default()
         .into_iter()
         .collect();
+
     let name = setting("name")
         .map(name)
         .and_then(|name| name.map_err(|error| checker.report(error)).ok());
@@ -70,6 +73,8 @@ pub fn compile(source: &str, catalog: &Catalog) -> Result<Program, Vec<Diagnosti
     let replaces = setting("replaces")
         .map(run_id)
         .and_then(|run| run.map_err(|error| checker.report(error)).ok());
+
+    // The data flow is analysed only in a plan without other mistakes.
     if checker.diagnostics.is_empty() {
         let parameters = std::mem::take(&mut checker.parameters);
         let program = Program {
@@ -86,6 +91,7 @@ pub fn compile(source: &str, catalog: &Catalog) -> Result<Program, Vec<Diagnosti
             return Ok(program);
         }
     }
+
     checker
         .diagnostics
         .sort_by_key(|diagnostic| diagnostic.start);
@@ -124,6 +130,7 @@ fn add_rows(rows: &mut Vec<StepRow>, steps: &[Step], parent: Option<&str>) {
                 .map(|need| need.path.clone())
                 .collect(),
         });
+
         if let Body::Block(inner) = &step.body {
             add_rows(rows, inner, Some(&step.path));
             rows[index].hazard = rows[index..]

@@ -21,6 +21,7 @@ impl Checker<'_> {
             self.after(&after.value);
             self.nesting.inherited.push(Arc::new(after.clone()));
         }
+
         let item = self.locals.len();
         if let Some(each) = find("each") {
             self.nesting.effect_refusal = find("when")
@@ -35,6 +36,7 @@ impl Checker<'_> {
                     items.len()
                 )));
             }
+
             self.define(
                 "item",
                 if let Kind::List(item) = list.kind {
@@ -47,6 +49,7 @@ impl Checker<'_> {
             step.each = Some(list.expression);
             self.nesting.effect_refusal = Some(RUNS_ONCE);
         }
+
         if let Some(when) = find("when") {
             step.when = Some(self.condition(&when.value, "`when`"));
             let has_call = when
@@ -58,16 +61,19 @@ impl Checker<'_> {
             }
             self.nesting.inherited.push(Arc::new(when.clone()));
         }
+
         if let Some(repeat) = find("repeat") {
             step.repeat = Some(self.count(repeat, 1, ROUNDS_MAX));
             self.define("round", Kind::Number);
             self.define("previous", Kind::Any);
             self.nesting.effect_refusal = Some(RUNS_ONCE);
         }
+
         step.retries = match find("retries") {
             Some(retries) => self.count(retries, 0, RETRIES_MAX),
             None => 0,
         };
+
         if let Some(on_failure) = find("on_failure") {
             let choices = Type::Choice(["stop", "skip", "ask"].map(str::to_owned).into());
             step.on_failure = match self
@@ -94,6 +100,7 @@ impl Checker<'_> {
         self.nesting.effect_refusal = Some("it would run only once, before the step");
         step.check =
             Field::find(fields, "check").map(|check| self.condition(&check.value, "`check`"));
+
         if let Some(until) = Field::find(fields, "until") {
             if step.repeat.is_none() {
                 let help = "every loop needs a bound: add `repeat=10` for at most 10 rounds";
@@ -102,15 +109,18 @@ impl Checker<'_> {
                 step.until = Some(self.condition(&until.value, "`until`"));
             }
         }
+
         self.locals.truncate(locals);
-        let lists = [step.repeat.is_some(), step.each.is_some()];
-        lists
-            .into_iter()
-            .fold(
-                result,
-                |kind, is_list| if is_list { kind.list() } else { kind },
-            )
-            .bounded()
+
+        // Each loop turns the result into a list.
+        let mut kind = result;
+        if step.repeat.is_some() {
+            kind = kind.list();
+        }
+        if step.each.is_some() {
+            kind = kind.list();
+        }
+        kind.bounded()
     }
 
     fn count(&mut self, field: &Field, min: u32, max: u32) -> u32 {

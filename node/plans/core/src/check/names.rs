@@ -47,6 +47,7 @@ impl<'a> Checker<'a> {
         } else {
             return self.report(self.unresolved(name, span));
         };
+
         self.charge(typed.kind.bytes(), span);
         if let Some(value) = typed.constant() {
             self.charge_value(value, 0, span);
@@ -77,6 +78,7 @@ impl<'a> Checker<'a> {
         let Form::Name(name) = &node.form else {
             return self.report(not_a_step());
         };
+
         let diagnostic = match self.step_named(name) {
             None if self.is_visible(name) => not_a_step(),
             None => self.unresolved(name, node.span),
@@ -158,11 +160,14 @@ impl<'a> Checker<'a> {
                 .error(format!("`{name}` is not defined here"))
                 .help(format!("`{name}` exists only in {place}"));
         }
+
+        // The name may belong to this step or to a later one.
         let is_it = |statement: &Statement| name_of(statement) == Some(name);
         for remaining in self.frames().map(|frame| frame.remaining) {
             let Some(position) = remaining.iter().position(is_it) else {
                 continue;
             };
+
             let line = self.line(remaining[position].span);
             let help = "to use the result of the last round, add `repeat` and use `previous`";
             return match name_of(&remaining[0]) {
@@ -181,13 +186,9 @@ impl<'a> Checker<'a> {
                     .help("a step can use only earlier steps; change their order"),
             };
         }
+
+        // Otherwise it may be the field of a visible name, or a misspelling.
         let error = span.error(format!("unknown name `{name}`"));
-        let has_it = |kind: &Kind| match kind {
-            Kind::List(item) => {
-                matches!(&**item, Kind::Record(fields) if fields.contains_key(name))
-            }
-            other => matches!(other, Kind::Record(fields) if fields.contains_key(name)),
-        };
         let steps = self
             .frames()
             .flat_map(|frame| &frame.names)
@@ -199,9 +200,10 @@ impl<'a> Checker<'a> {
             .map(|local| (local.name, &local.kind))
             .chain(steps)
             .collect();
-        if let Some((owner, _)) = visible.iter().find(|(_, kind)| has_it(kind)) {
+        if let Some((owner, _)) = visible.iter().find(|(_, kind)| has_field(kind, name)) {
             return error.help(format!("did you mean `{owner}.{name}`?"));
         }
+
         match suggest(
             name,
             visible
@@ -237,6 +239,7 @@ fn depends_on<'a>(statements: &'a [Statement], from: &'a str, to: &str) -> bool 
         .iter()
         .filter_map(|it| Some((name_of(it)?, it)))
         .collect();
+
     let mut seen = BTreeSet::from([from]);
     let mut open = Vec::from_iter(by_name.get(from).copied());
     while let Some(statement) = open.pop() {
@@ -247,6 +250,7 @@ fn depends_on<'a>(statements: &'a [Statement], from: &'a str, to: &str) -> bool 
                 modifiers.iter().map(|field| &field.value).collect()
             }
         };
+
         for node in nodes.into_iter().flat_map(Node::descendants) {
             if let Form::Name(name) = &node.form
                 && seen.insert(name)
@@ -255,5 +259,15 @@ fn depends_on<'a>(statements: &'a [Statement], from: &'a str, to: &str) -> bool 
             }
         }
     }
+
     seen.contains(to)
+}
+
+/// Returns whether a record, or the records in a list, have the field `name`.
+fn has_field(kind: &Kind, name: &str) -> bool {
+    let record = match kind {
+        Kind::List(item) => &**item,
+        other => other,
+    };
+    matches!(record, Kind::Record(fields) if fields.contains_key(name))
 }

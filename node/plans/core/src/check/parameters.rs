@@ -36,6 +36,7 @@ impl<'a> Checker<'a> {
             );
             return self.stop(node.span.error(message));
         }
+
         for Field { name, value } in fields {
             if !is_name(&name.text) {
                 return self.stop(
@@ -44,6 +45,7 @@ impl<'a> Checker<'a> {
                 );
             }
             self.check_new_name(name);
+
             let parameter = self.parameter(name, value);
             let step = Step {
                 is_implied: true,
@@ -56,6 +58,7 @@ impl<'a> Checker<'a> {
                 BTreeSet::new(),
                 name.span,
             );
+
             let typed = match &parameter {
                 Some(parameter) => Typed::new(expression, Kind::of_type(&parameter.kind)),
                 None => Typed::invalid(),
@@ -97,6 +100,7 @@ impl<'a> Checker<'a> {
         if self.sinks.is_empty() {
             return;
         }
+
         let flow = Flow::new(program, false);
         for Sink {
             step,
@@ -111,6 +115,7 @@ impl<'a> Checker<'a> {
             let Some(node) = flow.steps[index].arguments.get(name.as_str()) else {
                 continue;
             };
+
             for position in flow.parameters_of(*node) {
                 let PlanParameter {
                     name: parameter,
@@ -143,11 +148,13 @@ impl<'a> Checker<'a> {
             );
             return None;
         };
+
         let mistakes_before = self.diagnostics.len();
         let kind = self.parameter_type(options);
         if self.diagnostics.len() > mistakes_before {
             return None;
         }
+
         let own: &[&str] = match kind {
             Type::Text => &["max_size"],
             Type::Choice(_) => &["choices"],
@@ -167,6 +174,7 @@ impl<'a> Checker<'a> {
                 );
             }
         }
+
         let bytes_max = self.max_size(options);
         let may_choose = self.may_choose(options);
         let mut parameter = PlanParameter {
@@ -176,6 +184,7 @@ impl<'a> Checker<'a> {
             bytes_max,
             may_choose,
         };
+
         if let Some(field) = Field::find(options, "default")
             && let Some(default) = self.option(options, "default", &parameter.kind)
         {
@@ -190,6 +199,7 @@ impl<'a> Checker<'a> {
             }
             parameter.default = Some(text);
         }
+
         (self.diagnostics.len() == mistakes_before).then_some(parameter)
     }
 
@@ -204,6 +214,7 @@ impl<'a> Checker<'a> {
         } else {
             "text"
         };
+
         match (name, Field::find(options, "choices")) {
             ("integer", _) => {
                 let min = self.bound(options, "min").unwrap_or(i64::MIN);
@@ -321,6 +332,7 @@ fn target(action: &Action, name: &str, arguments: &Arguments) -> Option<Target> 
     let is_built_in = arguments
         .get("program")
         .is_some_and(|program| program.text().is_some());
+
     match (action.name.as_str(), name) {
         _ if action.tool.is_some() => Some(Target::Tool),
         // Any other program may be an interpreter, which runs its input.

@@ -41,6 +41,7 @@ impl Checker<'_> {
         let Some(path) = argument.text() else {
             return argument;
         };
+
         let name = format!("file({})", quote(path));
         if !self.implied_reads.contains_key(path) {
             let Some(action) = self.action("file.read", span) else {
@@ -58,6 +59,7 @@ impl Checker<'_> {
             self.implied_reads.insert(path.to_owned(), top.steps.len());
             top.steps.push(step);
         }
+
         self.outer
             .first_mut()
             .unwrap_or(&mut self.frame)
@@ -82,6 +84,7 @@ impl Checker<'_> {
         if typed.constant().is_some() {
             return self.constant_path(&typed, span);
         }
+
         if let Expression::Template(parts) = &mut typed.expression
             && let Some(Expression::Constant(Value::Text(start))) = parts.first_mut()
             && start.trim_start_matches("./").contains('/')
@@ -99,6 +102,7 @@ impl Checker<'_> {
                 Err(error) => self.report(error),
             };
         }
+
         let help =
             "write it like \"out/${name}.txt\", so that an approver can see where the plan writes";
         self.report(
@@ -115,6 +119,7 @@ impl Checker<'_> {
         };
         // A step with a mistake may be the one that reads an input.
         let mut paths = Vec::new();
+
         let has_all_reads = self.diagnostics.is_empty();
         for (index, item) in items.iter().enumerate() {
             let span = if let Form::List(nodes) = &node.form {
@@ -122,6 +127,7 @@ impl Checker<'_> {
             } else {
                 node.span
             };
+
             let Value::Text(path) = item else { continue };
             match normalize(path, span) {
                 _ if self.has_stopped() => break,
@@ -158,6 +164,7 @@ impl Checker<'_> {
 fn normalize(written: &str, span: Span) -> Result<&str, Diagnostic> {
     let path = written.trim_start_matches("./");
     let path = path.strip_suffix('/').unwrap_or(path);
+
     let outside = "a plan can use only files in its own folder; move or copy the file there";
     let (problem, help) = if written.contains("://") {
         (
@@ -186,6 +193,7 @@ fn normalize(written: &str, span: Span) -> Result<&str, Diagnostic> {
     } else {
         return Ok(path);
     };
+
     Err(span
         .error(format!("the path \"{}\" {problem}", clip(written)))
         .help(help))

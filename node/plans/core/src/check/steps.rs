@@ -24,9 +24,11 @@ impl<'a> Checker<'a> {
             if self.has_stopped() {
                 return;
             }
+
             let first = self.frame.steps.len();
             self.frame.remaining = &block.statements[index..];
             self.statement(statement);
+
             total = self.frame.steps[first..]
                 .iter()
                 .map(visits)
@@ -52,6 +54,7 @@ impl<'a> Checker<'a> {
         let Some(known) = self.action(&action.text, action.span) else {
             return Typed::invalid();
         };
+
         let is_pure = known.hazard == Hazard::None && known.name.starts_with("file.");
         let has = |name: &str| Field::find(fields, name).is_some();
         let inherited = &self.nesting.inherited;
@@ -65,17 +68,21 @@ impl<'a> Checker<'a> {
         } else {
             self.nesting.effect_refusal
         };
+
         if let Some(reason) = self.nesting.refusal.or(effect_refusal).or(conflict) {
             let message = format!("{} cannot be nested here, because {reason}", action.text);
             let help = "give the call a name in a step of its own, or put both steps in a block \
                 `do(..) { .. }`";
             return self.report(action.span.error(message).help(help));
         }
+
+        // The call inherits the `when` and `after` of the step around it.
         let fields: Vec<_> = fields
             .iter()
             .chain(inherited.iter().map(|field| &**field))
             .cloned()
             .collect();
+
         // Each level of nested calls copies the syntax tree of all levels inside it.
         let source_bytes = fields
             .iter()
@@ -87,6 +94,9 @@ impl<'a> Checker<'a> {
         if self.has_stopped() {
             return Typed::invalid();
         }
+
+        // Check the call as a step of its own, and then return to the step around it, which needs
+        // it.
         let effect_refusal = self.nesting.effect_refusal;
         let inner = Nesting {
             outside_locals: self.locals.len(),
@@ -101,6 +111,7 @@ impl<'a> Checker<'a> {
             ..self.new_step(name, action.span)
         };
         let typed = self.call(step, action, fields);
+
         self.nesting = nesting;
         self.frame.needs = needs;
         self.frame.needs.insert(self.frame.steps.len() - 1);
@@ -118,6 +129,7 @@ impl<'a> Checker<'a> {
                     .help("use `each` for steps that differ only in their data"),
             );
         }
+
         Step {
             path: format!("{}{name}", self.frame.prefix),
             name,
@@ -141,6 +153,7 @@ impl<'a> Checker<'a> {
         if let Some(name) = &statement.name {
             self.check_new_name(name);
         }
+
         let name = match (&statement.name, &statement.body) {
             (Some(name), _) => name.text.clone(),
             (
@@ -154,6 +167,7 @@ impl<'a> Checker<'a> {
         };
         let step = self.new_step(name, statement.span);
         self.nesting = Nesting::default();
+
         let typed = match &statement.body {
             syntax::Body::Node(Node {
                 form: Form::Call(action, fields),
@@ -164,6 +178,7 @@ impl<'a> Checker<'a> {
                 self.block(step, modifiers, block, statement.span)
             }
         };
+
         if let Some(name) = &statement.name {
             self.frame
                 .names
@@ -193,6 +208,7 @@ impl<'a> Checker<'a> {
         let mut resources = BTreeSet::new();
         let action = self.action(&name.text, name.span);
         self.outer_modifiers(&mut step, &fields);
+
         if let Some(action) = action {
             let arguments = self.arguments(&action, name.span, &mut fields);
             self.add_sinks(&step, &action, &arguments, &fields);
@@ -203,6 +219,7 @@ impl<'a> Checker<'a> {
                     .as_ref()
                     .map(|tool| Resource::Agent(tool.agent.clone())),
             );
+
             if action.name == "file.write"
                 && let Some(path) = arguments.get("path").and_then(Typed::text)
             {
@@ -217,6 +234,7 @@ impl<'a> Checker<'a> {
                     );
                 }
             }
+
             step.is_serial = !resources.is_empty();
             let arguments = arguments
                 .into_iter()
@@ -224,6 +242,7 @@ impl<'a> Checker<'a> {
                 .collect();
             step.body = Body::Call { action, arguments };
         }
+
         let kind = self.inner_modifiers(&mut step, &fields, kind, locals);
         let text = flat(&Node::new(Form::Call(name.clone(), fields), name.span));
         Typed::new(self.push(step, text, resources, name.span), kind)
@@ -286,11 +305,13 @@ impl<'a> Checker<'a> {
                 .filter_map(|resource| self.frame.last_users.insert(resource, index)),
         );
         step.needs = needs.into_iter().collect();
+
         step.text = if step.is_named() {
             format!("{} = {text}", step.name)
         } else {
             text
         };
+
         // `Program::rows` repeats a path for each need.
         let needs_bytes: usize = step
             .needs
@@ -298,6 +319,7 @@ impl<'a> Checker<'a> {
             .map(|need| self.frame.steps[*need].path.len())
             .sum();
         self.charge(4 * step.text.len() + needs_bytes, span);
+
         let name = Expression::Name(step.name.clone());
         self.frame.steps.push(step);
         name
@@ -321,11 +343,13 @@ fn visits(step: &Step) -> u64 {
         .when
         .as_ref()
         .is_none_or(|when| *when == Expression::Constant(Value::Bool(true)));
+
     let per_item = if is_certain {
         inner.saturating_mul(rounds.into())
     } else {
         1
     };
+
     match &step.each {
         Some(Expression::Constant(Value::List(items))) => per_item
             .saturating_add(1)

@@ -98,6 +98,7 @@ impl Brief {
             .flatten()
             .filter(|name| !models.contains(name));
         let (named, others): (Vec<&String>, Vec<&String>) = callable.partition(is_named);
+
         let described: Vec<_> = others
             .into_iter()
             .filter_map(|name| self.described.get_key_value(name))
@@ -134,12 +135,15 @@ impl GivenFile {
             head: Vec::new(),
             columns: Vec::new(),
         };
+
         let text = String::from_utf8_lossy(start);
         let head: Vec<_> = text
             .trim_start_matches('\u{feff}')
             .lines()
             .take(HEAD_LINES_MAX)
             .collect();
+
+        // The model sees the first lines only of a text without secrets.
         if !file.is_program()
             && !start.contains(&0)
             && find_secret(head.join("\n").as_bytes()).is_none()
@@ -182,19 +186,24 @@ fn columns(start: &[u8]) -> Option<Vec<Column>> {
         .iter()
         .filter(|name| name.len() <= COLUMN_BYTES_MAX)
         .collect();
-    let rows: Vec<_> = reader.records().map_while(Result::ok).take(100).collect();
-    // A leading zero marks a code, such as a postcode.
-    let is_code =
-        |field: &str| field.starts_with('0') && field.len() > 1 && !field.starts_with("0.");
-    let is_number = |field: &str| {
-        field.is_empty() || (field.parse().is_ok_and(f64::is_finite) && !is_code(field))
-    };
-    let column = |(index, name): (usize, &str)| Column {
-        name: name.to_owned(),
-        is_numeric: rows.iter().filter_map(|row| row.get(index)).all(is_number),
-    };
     if distinct.len() != names.len() || names.len() > COLUMNS_MAX {
         return None;
     }
-    Some(names.iter().enumerate().map(column).collect())
+
+    let rows: Vec<_> = reader.records().map_while(Result::ok).take(100).collect();
+    let columns = names.iter().enumerate().map(|(index, name)| Column {
+        name: name.to_owned(),
+        is_numeric: rows
+            .iter()
+            .filter_map(|row| row.get(index))
+            .all(may_be_number),
+    });
+    Some(columns.collect())
+}
+
+/// Returns whether a CSV field can be in a numeric column.
+fn may_be_number(field: &str) -> bool {
+    // A leading zero marks a code, such as a postcode.
+    let is_code = field.starts_with('0') && field.len() > 1 && !field.starts_with("0.");
+    field.is_empty() || (field.parse().is_ok_and(f64::is_finite) && !is_code)
 }

@@ -43,12 +43,8 @@ impl Form {
                 .chain(earlier.iter().cloned())
                 .collect(),
         );
-        let is_allowed = |name: &&str| {
-            brief
-                .catalog
-                .action(name)
-                .is_some_and(|it| brief.catalog.denial(it).is_none())
-        };
+
+        // Each group of forms is offered only if the policy allows all actions that it needs.
         let groups = [
             (&["wasm.run"][..], Self::programs(brief, &from)),
             (
@@ -93,14 +89,16 @@ impl Form {
                 )],
             ),
         ];
+
         let own = groups
             .into_iter()
-            .filter(|(needs, _)| needs.iter().all(is_allowed))
+            .filter(|(needs, _)| needs.iter().all(|name| is_allowed(brief, name)))
             .flat_map(|(_, forms)| forms);
         let actions = Self::actions(brief)
             .into_iter()
-            .filter(|action| is_allowed(&action.name.as_str()));
+            .filter(|action| is_allowed(brief, &action.name));
         let mut forms: Vec<_> = own.chain(actions.map(Self::of_action)).collect();
+
         forms.retain(|form| {
             form.fields
                 .iter()
@@ -137,9 +135,11 @@ impl Form {
             if choices.is_empty() {
                 break;
             }
+
             earlier.push(format!("step{number}"));
             steps.insert(format!("step{number}"), json!({ "anyOf": choices }));
         }
+
         let text = |name: &str| {
             object(
                 [(name.to_owned(), schema(&Type::Text))]
@@ -153,6 +153,7 @@ impl Form {
             .into_iter()
             .chain([text("question"), text("impossible")])
             .collect();
+
         let definitions: Map<_, _> = definitions
             .into_iter()
             .enumerate()
@@ -172,6 +173,7 @@ impl Form {
                 field: name.clone(),
             });
         }
+
         for Field {
             name,
             kind,
@@ -220,6 +222,7 @@ impl Form {
             if is_possible(from) { "from" } else { "from?" },
             from.clone(),
         );
+
         let others = brief
             .files
             .iter()
@@ -230,6 +233,7 @@ impl Form {
             stdin.clone(),
             ("program", program),
         ];
+
         let sql = Self::new(
             "sql",
             "runs one SQLite query; each CSV file is a table",
@@ -243,6 +247,7 @@ impl Form {
             "converts a text to upper case, with builtin:toolbox",
             [("from", from.clone())],
         );
+
         let has_tables = brief.data().any(|file| !file.columns.is_empty());
         let mut forms = vec![upper, Self::new("run", "runs a .wasm program", run)];
         if sqlite.is_some() && has_tables {
@@ -318,6 +323,7 @@ impl Form {
             "event.start" => is_named("event"),
             name => name == "human.ask",
         };
+
         let actions = || brief.catalog.actions.iter();
         let tools = actions()
             .filter(|action| action.tool.is_some() && brief.catalog.denial(action).is_none());
@@ -354,6 +360,7 @@ impl Form {
             .iter()
             .filter(|field| field.is_required)
             .map(|field| field.name.as_str());
+
         object(
             self.fields
                 .iter()
@@ -362,6 +369,14 @@ impl Form {
             required.collect(),
         )
     }
+}
+
+/// Returns whether the action exists, and the owner's policy allows it.
+fn is_allowed(brief: &Brief, action: &str) -> bool {
+    let catalog = &brief.catalog;
+    catalog
+        .action(action)
+        .is_some_and(|it| catalog.denial(it).is_none())
 }
 
 fn list(item: &Type) -> Type {

@@ -119,6 +119,7 @@ impl Drafter {
                 message("user", &correction),
             ]);
         }
+
         let schema = json!({ "name": "draft", "schema": Form::reply_schema(&self.brief) });
         json!({
             "model": model,
@@ -168,6 +169,7 @@ impl Drafter {
         if content.len() > REPLY_BYTES_MAX {
             return Err(ReplyError::TooLong(content.len()));
         }
+
         // A server that ignores the schema may put prose or a code fence around the object.
         let start = content
             .find('{')
@@ -180,6 +182,7 @@ impl Drafter {
             .next();
         let reply = reply.ok_or(ReplyError::NoObject)?;
         let reply = reply.map_err(ReplyError::Json)?;
+
         let only = |key: &str| match reply.get(key) {
             Some(Json::String(text)) if reply.len() == 1 => Some(format!("{text:.500}")),
             _ => None,
@@ -192,6 +195,7 @@ impl Drafter {
                 Next::Ask(question)
             });
         }
+
         let replaces = self.replaced.as_ref().map(|run| run.id);
         match only("impossible") {
             Some(reason) => Ok(Next::Impossible(reason)),

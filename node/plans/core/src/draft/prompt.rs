@@ -136,9 +136,11 @@ pub(super) fn messages(brief: &Brief) -> Vec<Json> {
         described: BTreeMap::new(),
         budget: None,
     };
+
     let mut names = BTreeSet::new();
     let system = RULES.to_owned() + &describe(&usual, &mut names);
     let more = describe(brief, &mut names);
+
     let turn =
         |context: &str, request: &str| message("user", &format!("{context}Request: {request}"));
     let examples = EXAMPLES
@@ -147,6 +149,7 @@ pub(super) fn messages(brief: &Brief) -> Vec<Json> {
     let examples = examples.flat_map(|(_, context, request, reply)| {
         [turn(context, request), message("assistant", reply)]
     });
+
     let more = if more.is_empty() {
         more
     } else {
@@ -189,6 +192,7 @@ fn agents(brief: &Brief) -> String {
     if names.is_empty() {
         return String::new();
     }
+
     let mut text = format!("Agents: {}\n", names.join(", "));
     for (name, agent) in names
         .iter()

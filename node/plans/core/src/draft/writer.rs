@@ -34,6 +34,7 @@ impl<'a> Writer<'a> {
             results: BTreeMap::new(),
             condition: None,
         };
+
         let mut settings = Vec::new();
         if let Some(budget) = brief.budget {
             let number = budget.to_string();
@@ -47,6 +48,7 @@ impl<'a> Writer<'a> {
         if !settings.is_empty() {
             writer.text = format!("plan({});\n", settings.join(", "));
         }
+
         for (name, step) in steps {
             if !(1..=STEPS_MAX).any(|number| *name == format!("step{number}")) {
                 return Err(ReplyError::UnknownKey(name.clone()));
@@ -56,6 +58,7 @@ impl<'a> Writer<'a> {
                 error,
             })?;
         }
+
         if steps.is_empty() {
             Err(ReplyError::NoSteps)
         } else {
@@ -71,6 +74,8 @@ impl<'a> Writer<'a> {
         let Some((kind, fields @ Json::Object(given))) = only else {
             return Err(StepError::Malformed);
         };
+
+        // Several forms can have this name, and one of them must accept the fields.
         let forms = Form::all(
             self.brief,
             &self.results.keys().cloned().collect::<Vec<_>>(),
@@ -85,6 +90,7 @@ impl<'a> Writer<'a> {
         outcomes.fold(first, |best, next| {
             best.or_else(|error| next.map_err(|_| error))
         })?;
+
         let text = |field: &str| fields[field].as_str().unwrap_or_default();
         let from = if given.contains_key("from") {
             self.source(text("from"))
@@ -96,6 +102,7 @@ impl<'a> Writer<'a> {
         } else {
             format!(", stdin={from}")
         };
+
         let mut result = name.to_owned();
         match kind.as_str() {
             "colstats" => self.colstats(name, &from, ["group_by", "of", "statistic"].map(text)),
@@ -159,6 +166,7 @@ impl<'a> Writer<'a> {
                 };
             }
         }
+
         self.results.insert(name.to_owned(), result);
         Ok(())
     }
@@ -255,10 +263,12 @@ impl<'a> Writer<'a> {
             &json!([key, value]),
             &format!(", each={name}_parts"),
         );
+
         self.text += &visible(&format!(
             "# Each line has: {key}, number of rows, {statistic} of {value}"
         ));
         self.text += "\n";
+
         let option = if statistic == "mean" {
             "--mean"
         } else {
@@ -276,6 +286,7 @@ impl<'a> Writer<'a> {
     fn sql(&mut self, name: &str, query: &str) {
         let mut args = ["-csv", "-header", ":memory:"].map(str::to_owned).to_vec();
         let mut mounts = Map::new();
+
         let is_used = |file: &&GivenFile| {
             !file.columns.is_empty() && query.to_lowercase().contains(&file.table())
         };
@@ -283,6 +294,7 @@ impl<'a> Writer<'a> {
             let table = file.table();
             let quoted = |name: &str| format!("`{}`", name.replace('`', "``"));
             let kind = |is_numeric| if is_numeric { "numeric" } else { "text" };
+
             let columns = file
                 .columns
                 .iter()
@@ -292,6 +304,8 @@ impl<'a> Writer<'a> {
                 columns.collect::<Vec<_>>().join(", ")
             ));
             args.push(format!(".import --csv --skip 1 /data/{table}.csv {table}"));
+
+            // An empty field in a numeric column becomes null.
             let numeric = file
                 .columns
                 .iter()
@@ -304,8 +318,10 @@ impl<'a> Writer<'a> {
             if !blanks.is_empty() {
                 args.push(format!("update `{table}` set {blanks}"));
             }
+
             mounts.insert(format!("/data/{table}.csv"), file.path.as_str().into());
         }
+
         args.push(query.to_owned());
         let mount = literal(&mounts.into(), |path| format!("file({})", quote(path)));
         self.run(
@@ -324,6 +340,7 @@ impl<'a> Writer<'a> {
         } else {
             from
         };
+
         let (action, arguments) = if let Some(agent) = text("agent") {
             (
                 "agent.ask",
@@ -345,9 +362,11 @@ impl<'a> Writer<'a> {
             };
             ("model.ask", model + &roles)
         };
+
         if input != "item" {
             return self.call(name, action, &arguments);
         }
+
         // A row of a CSV file means little without the header.
         let is_csv = self
             .brief
@@ -358,6 +377,7 @@ impl<'a> Writer<'a> {
         } else {
             format!("lines({from})")
         };
+
         self.call(
             &format!("{name}_answers"),
             action,

@@ -74,6 +74,7 @@ impl Evaluator {
             return (step.on_failure != OnFailure::Stop && !result.is_known())
                 .then_some(Value::Unknown);
         };
+
         // If this exhausts the limit, the next step ends the run.
         drop(self.charge(RECORD_BYTES + 2 * failure.detail.len()));
         // A plan is likely to send its errors to a model.
@@ -120,6 +121,7 @@ impl Evaluator {
                 .map(|it| self.evaluate(it, scope))
                 .collect::<Result<Vec<_>, _>>()
         };
+
         match expression {
             Expression::Constant(value) => Ok(value.clone()),
             Expression::Name(name) => scope
@@ -206,6 +208,7 @@ impl Evaluator {
             depth_max: 2 * DEPTH_MAX,
         };
         let inner = |value| self.walk(value, depth_left.checked_sub(1).ok_or_else(too_deep)?);
+
         self.charge(VALUE_BYTES)?;
         match value {
             Value::Text(text) => self.charge(text.len())?,
@@ -330,6 +333,8 @@ impl Evaluator {
         (left, right): (&Expression, &Expression),
         scope: &Scope,
     ) -> Evaluated {
+        // The right side is skipped if the left decides. Either side can decide although the other
+        // is unknown.
         if let Operator::And | Operator::Or = operator {
             let deciding = Some(operator == Operator::Or);
             let first = self.condition(left, scope)?;
@@ -345,6 +350,7 @@ impl Evaluator {
             };
             return Ok(result.map_or(Value::Unknown, Value::Bool));
         }
+
         let left = self.evaluate(left, scope)?;
         if operator == Operator::Default {
             return if left == Value::Null {
@@ -353,6 +359,7 @@ impl Evaluator {
                 Ok(left)
             };
         }
+
         let right = self.evaluate(right, scope)?;
         if let Operator::Equal | Operator::NotEqual = operator {
             let left = self.bounded(left)?;
@@ -365,6 +372,7 @@ impl Evaluator {
                 Value::Unknown
             });
         }
+
         self.strict(vec![left, right], |operands| match operands {
             [Value::Number(left), Value::Number(right)] => calculate(operator, *left, *right),
             _ => Err(ValueError::NotNumbers {
@@ -455,6 +463,7 @@ impl Evaluator {
                 .find(|it| *it != Ok(true))
                 .unwrap_or(Ok(true))
         };
+
         Ok(match (left, right) {
             (Value::Text(text), Value::File(blob)) | (Value::File(blob), Value::Text(text)) => {
                 text.len() as u64 == blob.size
@@ -477,6 +486,7 @@ impl Evaluator {
         let is_whole = |number: &f64, min: i64, max: i64| {
             number.fract() == 0.0 && (min..=max).contains(&(*number as i64))
         };
+
         Ok(match (kind, value) {
             (Type::Any, _)
             | (_, Value::Null | Value::Unknown)

@@ -34,6 +34,7 @@ impl Shared {
                     dependents[*need].push(index);
                 }
             }
+
             let mut ready: VecDeque<usize> = (0..steps.len())
                 .filter(|index| missing[*index] == 0)
                 .collect();
@@ -42,6 +43,7 @@ impl Shared {
             // The name and the value of `error(step)`, for the steps where it is not null.
             let mut handled = BTreeMap::<usize, (String, Value)>::new();
             let mut running = FuturesUnordered::new();
+
             loop {
                 self.reserve(ready.len()).await;
                 running.extend(ready.drain(..).map(|index| {
@@ -57,12 +59,14 @@ impl Shared {
                             values.push((name.as_str(), error.clone()));
                         }
                     }
+
                     let mut inner = scope.enter(&format!("{separator}{}", step.name), values);
                     inner.skipped_after = Arc::default();
                     let skipped_after = Arc::clone(&inner.skipped_after);
                     self.each(step, inner)
                         .map(move |outcome| (index, outcome, skipped_after))
                 }));
+
                 match running.next().await {
                     None => break,
                     Some((index, Err(failure), _)) => _ = errors.insert(index, failure),
@@ -73,12 +77,14 @@ impl Shared {
                         {
                             handled.insert(index, (error_name(&steps[index].name), error));
                         }
+
                         if scope.id.is_empty() {
                             self.state()
                                 .results
                                 .insert(steps[index].name.clone(), result.clone());
                         }
                         results[index] = result;
+
                         for &dependent in &dependents[index] {
                             missing[dependent] -= 1;
                             if missing[dependent] == 0 {
@@ -88,6 +94,8 @@ impl Shared {
                     }
                 }
             }
+
+            // If several steps have failed, the error is that of the first one in the source.
             let named = steps
                 .iter()
                 .zip(results)
@@ -105,6 +113,7 @@ impl Shared {
             self.count(step, |progress| progress.total += 1);
             return self.when(step, scope).await;
         };
+
         let item = |index: Value, item, suffix: &str| {
             scope.enter(suffix, [("item", item), ("index", index)])
         };
@@ -113,11 +122,13 @@ impl Shared {
                 self.read(|| self.items(each, &scope)).await
             })
             .await;
+
         match items {
             Ok(Value::List(items)) => {
                 self.visit(items.len()).await;
                 self.reserve(items.len()).await;
                 self.count(step, |progress| progress.total += items.len() as u32);
+
                 let runs = (0..items.len()).map(|index| {
                     let scope = item(
                         Value::Number(index as f64),
@@ -135,6 +146,7 @@ impl Shared {
                     .collect::<Result<_, _>>()
                     .map(Value::List)
             }
+            // A simulation does not know the items, so it runs the step once for all of them.
             Ok(Value::Unknown) => {
                 let mut scope = item(Value::Unknown, Value::Unknown, "[*]");
                 scope.is_one_of_many = true;
@@ -166,6 +178,7 @@ impl Shared {
                     .map(|it| Value::Bool(it != Some(false)))
             })
         };
+
         let is_wanted = match &step.when {
             Some(when) => {
                 self.guard(step, &scope.enter("?", []), 0, |scope| {
@@ -175,6 +188,7 @@ impl Shared {
             }
             None => Ok(Value::Bool(true)),
         };
+
         let outcome = match is_wanted {
             Ok(Value::Bool(true)) => self.repeat(step, scope).await,
             other => other.map(|_| Value::Null),
@@ -190,6 +204,7 @@ impl Shared {
                 })
                 .await;
         };
+
         let mut results: Vec<Value> = Vec::new();
         for round in 1..=rounds {
             let previous = results.last().cloned().unwrap_or(Value::Null);
@@ -200,12 +215,14 @@ impl Shared {
                     ("previous", previous),
                 ],
             );
+
             let result = self
                 .guard(step, &scope, step.retries, |scope| {
                     self.attempt(step, scope)
                 })
                 .await?;
             results.push(result.clone());
+
             let Some(until) = &step.until else { continue };
             let is_last = |scope: Scope| {
                 self.read(move || {
@@ -214,11 +231,13 @@ impl Shared {
                         .map(|it| Value::Bool(it == Some(true)))
                 })
             };
+
             let scope = scope.enter("?", [("result", result)]);
             if self.guard(step, &scope, 0, is_last).await? == Value::Bool(true) {
                 break;
             }
         }
+
         Ok(Value::List(results.into()))
     }
 
@@ -248,9 +267,11 @@ impl Shared {
             inner.has_handler |= step.retries > 0 || step.on_failure != OnFailure::Stop;
             inner.is_checked |= step.check.is_some();
             let id = inner.id.clone();
+
             if let Err(exhausted) = self.evaluator.charge_id(&id) {
                 return self.halt(Failure::from(exhausted).context(id)).await;
             }
+
             let failure = match work(inner).await {
                 Ok(result) => return Ok(result),
                 Err(failure) if self.evaluator.is_exhausted() => {
@@ -258,6 +279,7 @@ impl Shared {
                 }
                 Err(failure) => failure,
             };
+
             retry += 1;
             let decision = match step.on_failure {
                 _ if retry <= retries => Decision::Retry,
@@ -292,6 +314,7 @@ impl Shared {
                 .await?
             }
         };
+
         let check = match &step.check {
             Some(check) if result != Value::Null => check,
             _ => return Ok(result),
@@ -350,6 +373,7 @@ impl Shared {
                 value => _ = arguments.insert(parameter.name.clone(), value),
             }
         }
+
         let Scope {
             id,
             retry,
@@ -373,6 +397,7 @@ impl Shared {
                 is_checked,
             }));
         }
+
         let result = outcome
             .await
             .map_err(|_| Failure::incomplete("the run has ended"))??;

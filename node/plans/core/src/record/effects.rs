@@ -75,6 +75,7 @@ impl PastEffects {
             let Some(calls) = self.steps.get(&step.path) else {
                 continue;
             };
+
             let effect = format!("the replaced run {}", describe(step, action, calls));
             let mut repeats = new_steps.iter().filter(|other| may_repeat(other, step));
             let named: Vec<_> = repeats
@@ -87,6 +88,7 @@ impl PastEffects {
             } else {
                 ""
             };
+
             warnings.push(match named.as_slice() {
                 [] => effect,
                 [only] => format!("step {only} may REPEAT an effect: {effect}"),

@@ -207,10 +207,12 @@ impl RunRecord {
                 let Some(batch) = self.batches.remove(&id) else {
                     return;
                 };
+
                 self.opened.remove(&id);
                 self.budget.reserved = self.budget.reserved.saturating_sub(batch.limit);
                 self.budget.spent = self.budget.spent.saturating_add(cost);
                 self.carbon_ug = self.carbon_ug.saturating_add(carbon_ug);
+
                 for call in batch.calls {
                     if self.batch_of(&call) == Some(id) {
                         self.running.remove(&call);
@@ -396,6 +398,7 @@ impl RunRecord {
         if let Some(delivery) = self.deliveries.get_mut(&without_retries(&call)) {
             delivery.outcome.get_or_insert_with(|| outcome.clone());
         }
+
         let intent = self
             .running
             .remove(&call)
@@ -409,6 +412,7 @@ impl RunRecord {
                 }
             }
         }
+
         self.calls_done = self.calls_done.saturating_add(outcome.is_ok().into());
         self.outcomes.insert(call, outcome);
     }
@@ -418,6 +422,7 @@ impl RunRecord {
             return;
         };
         self.subjects.remove(&subject);
+
         match (topic, answer) {
             (Topic::Confirm, _) => self.on_finished(subject, Ok(Value::Bool(answer == "yes"))),
             (Topic::Text, _) => {

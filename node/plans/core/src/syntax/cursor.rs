@@ -203,6 +203,7 @@ impl<'a> Cursor<'a> {
                 "names contain `_` instead of `-`, and a value is negated with `0 - x`",
             ),
         ];
+
         let rest = self.rest();
         let name = self.peek_name();
         let Some(first) = rest.chars().next() else {
@@ -215,6 +216,7 @@ impl<'a> Cursor<'a> {
                 .since(self.token_end)
                 .error(format!("expected {expected}, but the {end} ends here"));
         };
+
         let found = if name.is_empty() {
             &rest[..first.len_utf8()]
         } else {
@@ -223,6 +225,7 @@ impl<'a> Cursor<'a> {
         let error = self
             .ahead(found.len())
             .error(format!("expected {expected}, but found `{}`", clip(found)));
+
         if !name.is_empty() && UNITS.iter().any(|(unit, _)| *unit == name) {
             return error.help("write a unit directly after its number, such as 8MiB");
         }

@@ -35,6 +35,7 @@ impl Diagnostic {
         let (before, rest) = source.split_at_checked(self.start).unwrap_or((source, ""));
         let before = last_line(before);
         let rest = rest.lines().next().unwrap_or_default();
+
         let shown_from = before
             .char_indices()
             .rev()
@@ -42,6 +43,7 @@ impl Diagnostic {
             .map_or(0, |(at, _)| at);
         let cut = if shown_from > 0 { "..." } else { "" };
         let before = format!("{cut}{}", printable(&before[shown_from..], usize::MAX));
+
         let marked = rest
             .get(..self.end.saturating_sub(self.start))
             .unwrap_or(rest);
@@ -57,6 +59,7 @@ impl Diagnostic {
         if let Some(help) = &self.help {
             group = group.element(Level::HELP.message(printable(help, MESSAGE_CHARS_MAX)));
         }
+
         let rendered = Renderer::plain()
             .term_width(usize::from(u16::MAX))
             .render(&[group]);
@@ -65,6 +68,7 @@ impl Diagnostic {
             .map(str::trim_end)
             .collect::<Vec<_>>()
             .join("\n");
+
         let indent = " ".repeat(self.line.to_string().len());
         let file_name = printable(file_name, MESSAGE_CHARS_MAX);
         rendered.replacen(
@@ -110,20 +114,11 @@ pub(crate) fn suggest<'a>(wrong: &str, known: impl IntoIterator<Item = &'a str>)
     const LISTED_MAX: usize = 16;
     let wrong = clip(wrong).to_lowercase();
     let known: Vec<_> = known.into_iter().map(clip).collect();
-    let score = |name: &String| {
-        let name = name.to_lowercase();
-        let is_part =
-            name.split(['.', ':']).any(|part| part == wrong) || name.replace('.', "_") == wrong;
-        if is_part {
-            0.9
-        } else {
-            strsim::normalized_damerau_levenshtein(&wrong, &name)
-        }
-    };
+
     let best = known
         .iter()
         .rev()
-        .map(|name| (score(name), name))
+        .map(|name| (similarity(&wrong, name), name))
         .max_by(|a, b| a.0.total_cmp(&b.0));
     match best {
         Some((score, name)) if score > 0.65 => format!("did you mean `{name}`?"),
@@ -133,6 +128,15 @@ pub(crate) fn suggest<'a>(wrong: &str, known: impl IntoIterator<Item = &'a str>)
         Some(_) => format!("expected one of: {}", known.join(", ")),
         None => String::new(),
     }
+}
+
+/// Rates from 0 to 1 how likely the lower-case `wrong` stands for `name`.
+fn similarity(wrong: &str, name: &str) -> f64 {
+    let name = name.to_lowercase();
+    if name.split(['.', ':']).any(|part| part == wrong) || name.replace('.', "_") == wrong {
+        return 0.9;
+    }
+    strsim::normalized_damerau_levenshtein(wrong, &name)
 }
 
 fn last_line(text: &str) -> &str {

@@ -30,6 +30,7 @@ impl Cursor<'_> {
                 let help = "each argument has a name, as in file.read(path=\"a.txt\")";
                 return Err(cursor.unexpected("`name=value` or `)`").help(help));
             }
+
             let name = cursor.name("the name of an argument")?;
             cursor.expect("=")?;
             Ok(Field {
@@ -68,6 +69,7 @@ impl Cursor<'_> {
         while precedence_min <= NOT_PRECEDENCE && self.eat("not") {
             negations += 1;
         }
+
         let mut left = if negations > 0 {
             self.operation(NOT_PRECEDENCE + 1)?
         } else {
@@ -76,6 +78,7 @@ impl Cursor<'_> {
         for _ in 0..negations {
             left = self.node(Form::Not(Box::new(left)), start)?;
         }
+
         while !self.rest().starts_with("//") && !self.rest().starts_with("/*") {
             let next = OPERATORS
                 .iter()
@@ -119,6 +122,7 @@ impl Cursor<'_> {
             let inner = self.expression()?;
             return self.expect(")").map(|()| inner);
         }
+
         let form = if self.eat("[") {
             Form::List(self.separated("]", Self::expression)?)
         } else if self.eat("{") {
@@ -154,6 +158,7 @@ impl Cursor<'_> {
     fn word(&mut self) -> Parsed<Form> {
         self.refuse_keyword()?;
         let path = self.peek_path();
+
         if path == "do" {
             return Err(self
                 .ahead(2)
@@ -163,6 +168,7 @@ impl Cursor<'_> {
         if matches!(path, "" | "and" | "or" | "not") {
             return Err(self.unexpected("a value"));
         }
+
         if self.rest()[path.len()..].trim_start().starts_with('(') {
             let name = Word {
                 text: path.to_owned(),
@@ -174,6 +180,7 @@ impl Cursor<'_> {
             }
             return Ok(Form::Function(name, self.separated(")", Self::expression)?));
         }
+
         if let Some(
             keyword @ ("and" | "or" | "not" | "do" | "if" | "else" | "for" | "foreach" | "while"),
         ) = path.split('.').next()
@@ -182,6 +189,7 @@ impl Cursor<'_> {
                 .ahead(keyword.len())
                 .error(format!("`{keyword}` is a reserved word")));
         }
+
         let name = self.name("a value")?.text;
         Ok(match name.as_str() {
             "null" => Form::Null,
@@ -196,6 +204,7 @@ impl Cursor<'_> {
         let end = rest[digits..].find(|it: char| !it.is_ascii_alphanumeric() && it != '_');
         let text = &rest[..end.map_or(rest.len(), |end| digits + end)];
         let span = self.advance(text.len());
+
         if quantity(text).is_some() {
             return Ok(Form::Number(text.to_owned()));
         }

@@ -129,19 +129,17 @@ impl Keys {
                 span.error("a step needs one of the keys \"action\", \"value\" and \"steps\"")
             );
         };
-        let fits = |key: &&Word| match key.text.as_str() {
-            "name" | "comment" | "trailing_comment" => true,
-            "action" | "args" => kind.text == "action",
-            "steps" | "end_comment" => kind.text == "steps",
-            "value" => kind.text == "value",
-            _ => kind.text != "value",
-        };
-        if let Some(key) = self.seen.iter().find(|key| !fits(key)) {
+        if let Some(key) = self
+            .seen
+            .iter()
+            .find(|key| !is_allowed_key(&key.text, &kind.text))
+        {
             return Err(key.span.error(format!(
                 "a step with \"{}\" cannot have \"{}\"",
                 kind.text, key.text
             )));
         }
+
         let fields = distinct(self.fields, "argument")?;
         let body = match (self.action, self.value) {
             (Some(action), _) => Body::Node(shallow(Node::new(Form::Call(action, fields), span))?),
@@ -151,11 +149,23 @@ impl Keys {
             (_, Some(value)) => Body::Node(value),
             (None, None) => Body::Block(fields, self.block),
         };
+
         Ok(Statement {
             comments: self.comments,
             name: self.name,
             body,
             span,
         })
+    }
+}
+
+/// Returns whether `key` may occur in a step of this `kind`: `action`, `value` or `steps`.
+fn is_allowed_key(key: &str, kind: &str) -> bool {
+    match key {
+        "name" | "comment" | "trailing_comment" => true,
+        "action" | "args" => kind == "action",
+        "steps" | "end_comment" => kind == "steps",
+        "value" => kind == "value",
+        _ => kind != "value",
     }
 }

@@ -61,6 +61,7 @@ fn write_block(text: &mut String, indent: usize, block: &Block) {
             .as_ref()
             .map(|name| format!("{} = ", name.text))
             .unwrap_or_default();
+
         match &statement.body {
             Body::Node(node) => write_line(
                 text,
@@ -80,6 +81,7 @@ fn write_block(text: &mut String, indent: usize, block: &Block) {
             }
         }
     }
+
     write_comments(text, indent, &block.end_comments);
 }
 
@@ -200,6 +202,7 @@ fn string(parts: &[Part]) -> Layout {
         line.push_str(&texts[0]);
         lines.push_str(&texts[1]);
     }
+
     let line = format!("\"{line}\"");
     if lines.trim_end().contains('\n') {
         Layout::Lines(line, format!("\"\"\"\n{lines}\"\"\""))
@@ -297,6 +300,7 @@ fn json_step(statement: &Statement) -> Layout {
                 .iter()
                 .rposition(|field| !field.is_modifier())
                 .map_or(start, |last| last + 1);
+
             entries.push(entry("action", json_string(&action.text)));
             entries.extend(json_fields(&fields[..start]));
             entries.push(entry("args", object(json_fields(&fields[start..end]))));
@@ -307,6 +311,7 @@ fn json_step(statement: &Statement) -> Layout {
             entries.extend(json_fields(modifiers).into_iter().chain(json_block(block)))
         }
     }
+
     commented(&statement.comments, entries)
 }
 
@@ -328,6 +333,7 @@ fn json_template(parts: &[Part]) -> Layout {
         let backslashes = template.len() - template.trim_end_matches('\\').len();
         template.extend([&"\\".repeat(backslashes), opening]);
     };
+
     for part in parts {
         match part {
             Part::Node(node) => open(&mut template, &format!("${{{}}}", flat(node))),

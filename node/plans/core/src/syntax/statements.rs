@@ -43,6 +43,7 @@ impl Cursor<'_> {
         if span.start == span.end {
             return Err(self.unexpected("a step"));
         }
+
         if self.is_at_assignment() {
             name = Some(self.name("a name")?);
             self.expect("=")?;
@@ -51,6 +52,7 @@ impl Cursor<'_> {
                 span.error("`plan(..)` must be the first statement, and can occur only once")
             );
         }
+
         if self.eat("do") {
             let modifiers = if self.eat("(") {
                 self.arguments()?
@@ -60,6 +62,7 @@ impl Cursor<'_> {
             for field in &modifiers {
                 known_name(&field.name, "modifier", &MODIFIERS)?;
             }
+
             let open = self.ahead(1);
             self.expect("{")?;
             let mut comments = self.take_comments();
@@ -68,6 +71,7 @@ impl Cursor<'_> {
                 return Err(open.error("the block has no closing `}`"));
             }
             self.eat(";");
+
             let closing = self.take_comments();
             comments
                 .above
@@ -79,6 +83,7 @@ impl Cursor<'_> {
                 span,
             });
         }
+
         let node = self.expression()?;
         if name.is_none() && !matches!(node.form, Form::Call(..)) {
             let help = "a step is `NAME = VALUE;`, a call such as `file.write(..);`, or a block \
@@ -88,6 +93,7 @@ impl Cursor<'_> {
                 .error("expected a step, but found a value without a name")
                 .help(help));
         }
+
         Ok(Statement {
             comments: self.end_of_statement()?,
             name,

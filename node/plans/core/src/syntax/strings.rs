@@ -16,6 +16,7 @@ impl Cursor<'_> {
             inner.nesting = self.nesting;
             return join(inner.json_template()?, content.span);
         }
+
         let quotes = if self.rest().starts_with("\"\"\"") {
             "\"\"\""
         } else {
@@ -24,12 +25,15 @@ impl Cursor<'_> {
         let is_multiline = quotes.len() > 1;
         let mut parts = Vec::new();
         self.at += quotes.len();
+
+        // A line break directly after the opening quotes is not part of the text.
         if let Some(newline) = ["\n", "\r\n"]
             .iter()
             .find(|it| is_multiline && self.rest().starts_with(**it))
         {
             self.at += newline.len();
         }
+
         while !self.rest().starts_with(quotes) {
             if self.rest().starts_with("${") {
                 parts.push(self.interpolation()?);
@@ -39,6 +43,7 @@ impl Cursor<'_> {
                 push(&mut parts, self.character(start, is_multiline)?);
             }
         }
+
         self.advance(quotes.len());
         join(parts, self.since(start))
     }
@@ -129,6 +134,7 @@ impl Cursor<'_> {
                 .error("the string has no closing quote")
                 .help(help));
         };
+
         let (character, bytes) = match (first, characters.next()) {
             ('\\', Some(same @ ('"' | '\\' | '/'))) => (same, 2),
             ('\\', Some('$')) if !self.is_json => ('$', 2),
