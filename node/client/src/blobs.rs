@@ -222,6 +222,7 @@ impl ApiClient {
     fn put_files(&self, files: &BTreeMap<BlobRef, &Path>) -> Result<(), ClientError> {
         let mut result =
             self.put_missing(files, read_file, |blob, path| self.upload_file(blob, path));
+
         // The node knows only hashes, so its refusal cannot name a file.
         if let Err(ClientError::Refused(problem)) = &mut result
             && problem.status == StatusCode::CONFLICT.as_u16()
@@ -239,6 +240,7 @@ impl ApiClient {
                 problem.detail
             );
         }
+
         result
     }
 
@@ -272,11 +274,13 @@ impl ApiClient {
             self.call_without_timeout(routes::UPLOAD_BLOB_BATCH.with(&batch))
                 .map(drop)
         };
+
         let blobs: Vec<BlobRef> = sources.keys().copied().collect();
         let batches = blobs
             .chunks(BATCH_MAX)
             .map(|batch| self.missing_blobs(batch.to_vec()));
         let batches = batches.collect::<Result<Vec<_>, _>>()?;
+
         if batches.len() > 1 {
             // The node has seen each batch alone. Room for a blob of their total size proves that
             // they fit together.
@@ -290,12 +294,14 @@ impl ApiClient {
                 size,
             }])?;
         }
+
         for missing in batches {
             let requests = into_requests(
                 missing
                     .into_iter()
                     .filter_map(|blob| Some((blob, *sources.get(&blob)?))),
             );
+
             let shares: Vec<_> = requests
                 .chunks(requests.len().div_ceil(UPLOADS_MAX).max(1))
                 .collect();

@@ -60,11 +60,13 @@ impl CarbonTotals {
         let mut sums = CarbonReport::default();
         let mut next = Height(1);
         let mut missing_blocks = 0;
+
         loop {
             let page = client.call(routes::CARBON_REPORT.query(&PageQuery {
                 from: Some(next.0),
                 per_task: Some(tasks.is_some()),
             }))?;
+
             for mut row in page.uses {
                 row.key.task = row
                     .key
@@ -74,6 +76,7 @@ impl CarbonTotals {
             }
             sums.add_awards(page.awards);
             missing_blocks += page.missing_blocks;
+
             // Also stop if the cursor does not advance, to avoid an infinite loop.
             if page.next > page.tip || page.next <= next {
                 let CarbonPage {
@@ -99,6 +102,7 @@ impl CarbonTotals {
                     members,
                 });
             }
+
             next = page.next;
         }
     }
@@ -136,6 +140,7 @@ impl CarbonTotals {
                 self.missing_blocks
             ));
         }
+
         if !pool.balances() && !self.is_partial_private_mesh() {
             let FundCheck {
                 opening_uftns,
@@ -148,11 +153,13 @@ impl CarbonTotals {
                  {in_uftns} - {out_uftns}"
             ));
         }
+
         if !self.report().total().balances() {
             failures.push(
                 "payments do not equal base price + carbon charge + premium + royalty".to_owned(),
             );
         }
+
         if !self.totals.is_conserved() {
             failures.push(
                 "the ledger's supply does not equal the amount minted minus the amount burned"

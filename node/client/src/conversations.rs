@@ -24,6 +24,7 @@ impl ApiClient {
     ) -> Result<(), ClientError> {
         let request = routes::TAKE_TURN.at(name).with(request).into_request()?;
         let path = &request.target;
+
         for event in read_events(self.open_body(&request, None)?) {
             let event = event.map_err(|error| self.unexpected(path, &error.to_string()))?;
             match serde_json::from_str(&event.data)
@@ -33,6 +34,7 @@ impl ApiClient {
                 event => on_event(event),
             }
         }
+
         let reason =
             "the connection closed during the turn; send the same message again to resume it"
                 .to_owned();

@@ -160,6 +160,7 @@ impl ApiClient {
         let Credentials::Owner(cached) = &self.credentials else {
             return Err(no_token("this client sends none"));
         };
+
         let target = routes::OWNER.path();
         let answer = self.agent.get(self.url(Method::Get, target)).call();
         let directory = match self.read::<OwnerAnswer>(target, answer) {
@@ -168,6 +169,7 @@ impl ApiClient {
             }
             answer => answer?.directory,
         };
+
         let path = directory.join(OWNER_TOKEN_FILE);
         let (uid, owner) = File::open(&path)
             .and_then(|file| {
@@ -177,6 +179,7 @@ impl ApiClient {
                 ))
             })
             .map_err(|error| unreadable(&path, &error))?;
+
         if !owner.is_for(&self.base) {
             let path = path.display();
             let base = &self.base;
@@ -185,6 +188,7 @@ impl ApiClient {
                 owner.api
             )));
         }
+
         self.require_server_uid(uid)?;
         *cached.lock() = Some(owner.token.clone());
         Ok(owner.token)

@@ -208,6 +208,7 @@ impl EventRequest {
         let mut nonce = [0; 32];
         getrandom::fill(&mut nonce)
             .map_err(|error| EventsError::NoRandomness(error.to_string()))?;
+
         let mut event = self.kind.event(
             self.strategy,
             MeshTimeUs(at_us),
@@ -215,6 +216,7 @@ impl EventRequest {
             &nonce,
         );
         plan.apply_to(&mut event);
+
         // With `AtOnce`, agents start working at T, so extend the deadline by their work time. This
         // rarely adds delay, because the summary is sent as soon as the last agent answers.
         let work = Duration::from_micros(plan.needs_us.unsigned_abs());
@@ -223,6 +225,7 @@ impl EventRequest {
         if let Some(timeout) = self.timeout.or(at_once_timeout) {
             event.set_timeout(i64::try_from(timeout.as_micros()).unwrap_or(i64::MAX));
         }
+
         event.context = self.context;
         event.priority = self.priority;
         event.scope = self.sector.map_or(Scope::Global, Scope::Sector);
@@ -310,6 +313,7 @@ fn start_once(
     let event = order.event(at_us, &plan)?;
     let deadline_us = event.deadline.0;
     let signed = wallet.event(event, order.session)?;
+
     let goes = matches!(
         order.when,
         When::In {
@@ -319,6 +323,7 @@ fn start_once(
     ) || order
         .confidence_ppm
         .is_some_and(|ppm| ppm < DEFAULT_CONFIDENCE_PPM);
+
     let start = routes::START_EVENT.query(&StartParams { force: goes });
     let accepted = wallet.client().call(start.with(&signed))?;
     Ok(Started {
@@ -423,6 +428,7 @@ pub fn wait_until(
     let end_us = wall_us()
         .saturating_add(started.deadline_us.saturating_sub(started.plan.now_us))
         .saturating_add(timeout_us);
+
     loop {
         let left_us = end_us.saturating_sub(wall_us());
         if left_us <= 0 {
@@ -431,6 +437,7 @@ pub fn wait_until(
                 waited_ms: timeout.as_millis() as u64,
             });
         }
+
         let step = WAIT_STEP.min(Duration::from_micros(left_us.unsigned_abs()));
         let query = ReportParams {
             wait_ms: step.as_millis() as u64,
@@ -442,6 +449,7 @@ pub fn wait_until(
             id: started.id,
             source,
         })?;
+
         if until.is_reached(&report) {
             return Ok(report);
         }
@@ -470,6 +478,7 @@ pub fn run(
 pub fn truth(nodes: &[ApiClient], id: EventId) -> Result<Option<Vec<ReleaseRow>>, EventsError> {
     let mut found = None;
     let releases = routes::HARNESS_RELEASES.query(&ReleaseParams { event: id });
+
     for answer in in_parallel(nodes, |node| node.call(releases.clone())) {
         match answer {
             Ok(rows) => {
@@ -488,6 +497,7 @@ pub fn truth(nodes: &[ApiClient], id: EventId) -> Result<Option<Vec<ReleaseRow>>
             Err(error) => return Err(error.into()),
         }
     }
+
     Ok(found.map(|slots| slots.into_values().collect()))
 }
 

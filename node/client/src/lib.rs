@@ -204,6 +204,7 @@ impl ApiClient {
             .http_status_as_error(false)
             .max_idle_age(REUSE_MAX)
             .build();
+
         let connector = DefaultConnector::default().chain(server_user.clone());
         let agent = ureq::Agent::with_parts(config, connector, resolver::LiteralFirst);
         Self {
@@ -375,6 +376,7 @@ impl ApiClient {
             url: self.base.clone(),
             reason: error.to_string(),
         })?;
+
         let status = answer.status();
         let bytes = answer
             .body_mut()
@@ -388,6 +390,7 @@ impl ApiClient {
         if status.is_success() {
             return Ok(bytes);
         }
+
         match serde_json::from_slice::<Problem>(&bytes) {
             // An older node answers in these ways to a field, a path or a method that it does not
             // know.

@@ -55,6 +55,7 @@ impl ChatAnswer {
         if status != 200 {
             return Err(refusal(status, payload.json()));
         }
+
         let mut completion = Completion::default();
         completion.read(payload);
         let choice = completion
@@ -62,6 +63,7 @@ impl ChatAnswer {
             .into_iter()
             .next()
             .ok_or_else(|| unexpected(url, "it has no answer"))?;
+
         let notes = &payload.json()["mesh30k"];
         Ok(Self {
             is_cut_off: choice.finish_reason.as_deref() == Some("length"),
@@ -96,10 +98,12 @@ impl ApiClient {
             url: self.base.clone(),
             reason,
         };
+
         let sent = self.send(&Request::post(routes::CHAT.path(), request)?, None)?;
         let response = sent.map_err(|error| lost(error.to_string()))?;
         let status = response.status().as_u16();
         let mut body = response.into_body();
+
         if body.mime_type() != Some("text/event-stream") {
             let bytes = body
                 .with_config()
@@ -108,6 +112,7 @@ impl ApiClient {
                 .map_err(|error| lost(error.to_string()))?;
             return self.chat_answer(status, &Payload::parse(&bytes), started_ms);
         }
+
         for event in read_events(body.into_reader()) {
             let event =
                 event.map_err(|error| self.unexpected(routes::CHAT.path(), &error.to_string()))?;
@@ -120,10 +125,12 @@ impl ApiClient {
                 Some(REPLY_EVENT) => return self.chat_answer(status, &payload, started_ms),
                 _ => return Err(refusal(502, payload.json())),
             };
+
             if on_progress(progress).is_break() {
                 break;
             }
         }
+
         Err(lost("the connection closed before the answer".to_owned()))
     }
 
@@ -162,6 +169,7 @@ fn refusal(status: u16, body: &Value) -> ClientError {
         400..500 => FailureCode::Invalid,
         _ => FailureCode::Failed,
     };
+
     ClientError::Refused(Problem {
         kind: error["code"].as_str().unwrap_or_default().to_owned(),
         title: "The model did not answer".to_owned(),

@@ -62,6 +62,7 @@ impl ApiClient {
         if is_known || is_remote() {
             return self;
         }
+
         // The pooled connections have not been checked, so the client needs a new pool.
         let checked = Self::build(
             &self.base,
@@ -148,10 +149,12 @@ fn serving_uids(addresses: &[SocketAddr]) -> io::Result<Vec<u32>> {
             .filter(|it| it.ip().is_loopback() && it.port() == local.port());
         on_port.any(|it| it.ip() == local.ip() || local.ip().is_unspecified())
     };
+
     let tables = match tcp_tables() {
         Err(error) if error.kind() == ErrorKind::Unsupported => return Ok(Vec::new()),
         tables => tables?,
     };
+
     let mut uids = Vec::new();
     for socket in tables.into_iter().flatten() {
         let socket = socket?;

@@ -85,6 +85,7 @@ impl Signer {
         if !is_for_all && !self.is_operator()? {
             return Err(SignerError::NotOperator(self.name.clone()));
         }
+
         let start = |op| self.sign(self.draft(op, DraftOptions::default())?, step);
         match order {
             Propose {
@@ -162,6 +163,7 @@ impl Signer {
         let key = self.wallet.key();
         file.check_signer(&key.public(), self.wallet.now())?;
         let missing = file.missing_with(Some(key.public()));
+
         if step == Step::Preview {
             let valid_until = file.transaction().valid_until;
             let mut lines = file.describe();
@@ -173,6 +175,7 @@ impl Signer {
                 ),
             });
             lines.push(format!("The command is valid until {valid_until}."));
+
             lines.extend(
                 self.open_files
                     .iter()
@@ -180,10 +183,12 @@ impl Signer {
             );
             return Ok(lines.join("\n").into());
         }
+
         file.sign(key)?;
         if missing == 0 {
             return self.submit(file.signed()).map(Outcome::from);
         }
+
         let mut lines = vec![file.progress()];
         let name = "a file from the dashboard";
         lines.extend(
@@ -226,12 +231,14 @@ impl Signer {
             },
             None => When::Best,
         };
+
         let order = EventRequest {
             sector,
             when,
             priority,
             ..EventRequest::cascade(Strategy::Hold)
         };
+
         if step == Step::Execute {
             return Ok(format!(
                 "Event {} has started.",
@@ -239,6 +246,7 @@ impl Signer {
             )
             .into());
         }
+
         let plan = events::plan(self.wallet.client(), &order)?;
         let agents = plan.enrolled;
         let share = percent(plan.predicted_hit_ppm);

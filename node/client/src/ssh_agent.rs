@@ -121,6 +121,7 @@ impl SshAgentKey {
             &[0; 4],
         ]
         .concat();
+
         let Some(response) = exchange(&self.socket, &request, SIGN_RESPONSE, SIGN_TIMEOUT_MS)?
         else {
             // The protocol gives no reason for a failure. The key may have been removed since it
@@ -128,6 +129,7 @@ impl SshAgentKey {
             self.check_is_listed()?;
             return Err(SshAgentError::Refused);
         };
+
         let signature = decode_signature(&response);
         let valid = signature.filter(|signature| verify(&self.public, hash.as_bytes(), signature));
         valid.ok_or(SshAgentError::Invalid(
@@ -159,6 +161,7 @@ pub fn parse_public_key(text: &str) -> Result<PublicKey, SshKeyError> {
         .filter(|line| !line.contains('\n'))
         .unwrap_or_default()
         .split_whitespace();
+
     match (words.next(), words.next()) {
         (Some(KEY_TYPE), Some(encoded)) => {
             let key = STANDARD
@@ -197,10 +200,12 @@ fn exchange(
             reason: error.to_string(),
         },
     };
+
     let deadline_ms = wall_ms().saturating_add(timeout_ms);
     // The request is far smaller than the socket's buffer, so writing it does not block.
     let mut stream = UnixStream::connect(socket).map_err(failed)?;
     stream.write_all(&framed(request)).map_err(failed)?;
+
     let mut length = [0; 4];
     read_before(&mut stream, &mut length, deadline_ms).map_err(failed)?;
     let length = u32::from_be_bytes(length) as usize;
@@ -209,6 +214,7 @@ fn exchange(
     }
     let mut response = vec![0; length];
     read_before(&mut stream, &mut response, deadline_ms).map_err(failed)?;
+
     match response.split_first() {
         Some((&kind, body)) if kind == expected => Ok(Some(body.to_vec())),
         Some((&FAILURE, _)) => Ok(None),

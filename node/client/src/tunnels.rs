@@ -33,12 +33,14 @@ impl ApiClient {
             .at(&task, part)
             .query(&TunnelParams { via });
         let path = endpoint.with(target).into_request()?.target;
+
         let Some((host, port)) = node_host_and_port(&self.base) else {
             return Err(self.unexpected(
                 &path,
                 "a tunnel needs the node's own address, such as http://127.0.0.1:7400",
             ));
         };
+
         let token = self.token()?;
         let unreachable = |error: io::Error| ClientError::Unreachable {
             url: self.base.clone(),

@@ -153,6 +153,7 @@ impl ApiClient {
                 &format!("node {} answered with another task", via.member),
             ));
         }
+
         let Record {
             created,
             output_dir,
@@ -166,10 +167,12 @@ impl ApiClient {
         } else {
             status.outputs
         };
+
         let created = created.unwrap_or(status.created);
         let ended = status
             .ended
             .map(|ended| created.plus_ms(ended.since_ms(status.created)));
+
         // The member's own parts are not local to this user.
         let bill = Bill {
             local_parts: 0,

@@ -282,11 +282,13 @@ impl Wallet {
     ) -> Result<TransactionRow, WalletError> {
         let timeout_ms = u64::try_from(timeout.as_millis()).unwrap_or(u64::MAX);
         let mut deadline_ms = wall_ms().saturating_add(timeout_ms);
+
         let sender = op.sender(self.account);
         let mut account = self.client.account(&sender)?;
         let mut highest_nonce = account.pending_nonce;
         let fixed_nonce = matches!(op, Operation::Thaw(_)).then_some(account.pending_nonce);
         let mut restarts = 0;
+
         loop {
             // Waiting behind the account's other transactions is not a failure.
             if account.pending_nonce > highest_nonce && restarts < TIMEOUT_RESTARTS_MAX {
@@ -300,6 +302,7 @@ impl Wallet {
             let signed = self.sign_salted(nonce, now().plus_ms(validity_ms), op.clone())?;
             // The time that the user takes to confirm a signature in ssh-agent does not count.
             deadline_ms = deadline_ms.saturating_add(wall_ms().saturating_sub(began_ms));
+
             let id = signed.id();
             if let Err(error) = self.submit(&signed).map(&mut on_accepted) {
                 let WalletError::Client(ClientError::Refused(problem)) = &error else {
@@ -313,6 +316,7 @@ impl Wallet {
                 {
                     return Err(error);
                 }
+
                 account = self.client.account(&sender)?;
                 // A taken nonce can still look free, because a block may arrive between the node's
                 // reads of the ledger and of the mempool.
@@ -321,6 +325,9 @@ impl Wallet {
                 }
                 continue;
             }
+
+            // Wait for finality. If another transaction has used the nonce, the outer loop signs
+            // again.
             loop {
                 let status = match self.wait_final(id, CHECK_INTERVAL.min(timeout)) {
                     Err(WalletError::NotFinal { status, .. }) => status,
@@ -333,6 +340,7 @@ impl Wallet {
                         waited_ms: timeout_ms,
                     });
                 }
+
                 let latest = self.client.account(&sender)?;
                 if latest.next_nonce <= nonce {
                     account = latest;

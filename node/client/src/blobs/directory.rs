@@ -128,6 +128,7 @@ fn hash_one_version(path: &Path) -> Result<TimedEntry, ClientError> {
             ));
         }
     }
+
     Err(file_error(path)(
         "the file changed during the upload; wait for the program that writes it, or move the file",
     ))
@@ -159,6 +160,7 @@ impl Walk<'_> {
             .and_then(Iterator::collect)
             .map_err(file_error(dir))?;
         children.sort_by_cached_key(DirEntry::file_name);
+
         self.ancestors.push(canonical.to_owned());
         for child in children {
             let added = self.add(&child, canonical, prefix);
@@ -169,6 +171,7 @@ impl Walk<'_> {
                 );
                 return Err(file_error(self.root)(limit));
             }
+
             match added {
                 Err(ClientError::File { path, reason }) if self.selection.skips_unsupported => {
                     self.found.unsupported.push((path, reason));
@@ -176,6 +179,7 @@ impl Walk<'_> {
                 other => other?,
             }
         }
+
         self.ancestors.pop();
         Ok(())
     }
@@ -191,11 +195,13 @@ impl Walk<'_> {
         ) {
             return Ok(());
         }
+
         let name = child.file_name().into_string();
         let name =
             name.map_err(|_| file_error(&path)("the name is not valid UTF-8; rename the file"))?;
         let name = format!("{prefix}{name}");
         check_path(&name).map_err(file_error(&path))?;
+
         self.listing_bytes += name.len()
             + ENTRY_BYTES
             + if self.selection.is_exact {
@@ -217,6 +223,7 @@ impl Walk<'_> {
                 );
                 return Ok(());
             }
+
             location = self.follow(&path)?;
             metadata = location.metadata().map_err(file_error(&path))?;
             if !self.accepts(&path, &location, metadata.is_dir()) {
@@ -267,16 +274,19 @@ impl Walk<'_> {
         if !self.selection.is_exact || location != self.root.join(name) {
             return None;
         }
+
         let written = fs::read_link(location)
             .ok()?
             .into_os_string()
             .into_string()
             .ok();
         let portable = written.filter(|target| is_inner_link(name, target));
+
         let Ok(target) = fs::canonicalize(location) else {
             return portable;
         };
         let inner = target.strip_prefix(self.root).ok()?;
+
         // git-annex keeps the content of its files there, and the repository is not sent.
         if inner.iter().any(|name| name == ".git") {
             return None;
@@ -302,6 +312,7 @@ impl Walk<'_> {
                  `mesh30k run` the option --follow-links",
             ));
         }
+
         if self
             .ancestors
             .iter()

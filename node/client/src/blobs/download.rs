@@ -42,6 +42,7 @@ impl ApiClient {
     ) -> Result<io::Result<()>, ClientError> {
         let request = routes::BLOB_CONTENT.at(&blob.hash).into_request()?;
         let mut content = self.open_body(&request, None)?;
+
         let mut hasher = blake3::Hasher::new();
         let mut buffer = vec![0; blob.size.clamp(1, BUFFER_BYTES) as usize];
         while hasher.count() <= blob.size {
@@ -56,11 +57,13 @@ impl ApiClient {
                     return Err(self.unexpected(&request.target, &reason));
                 }
             };
+
             hasher.update(&buffer[..count]);
             if let Err(error) = output.write_all(&buffer[..count]) {
                 return Ok(Err(error));
             }
         }
+
         if hasher.finalize() != blob.hash.0 {
             return Err(self.unexpected(&request.target, "the content does not match its hash"));
         }
@@ -81,12 +84,14 @@ impl ApiClient {
                 "already exists; remove it, or choose another name",
             ));
         }
+
         let staging = target.with_file_name(format!(
             ".mesh30k-{}-{}",
             row.blob.hash.short(),
             std::process::id()
         ));
         fs::create_dir(&staging).map_err(file_error(target))?;
+
         let draft = staging.join(DRAFT);
         let saved = match ConfinedDir::open(&staging, RULES) {
             Ok(dir) if row.is_directory => self.save_tree(row.blob, &dir, &staging),
@@ -98,6 +103,7 @@ impl ApiClient {
                 .and_then(|()| fs::rename(&draft, target))
                 .map_err(file_error(target))
         });
+
         // A failure to clean up must not hide the result.
         let _ = fs::remove_dir_all(&staging);
         result
@@ -127,11 +133,13 @@ impl ApiClient {
         if root.size > TREE_BYTES_MAX as u64 {
             return Err(invalid(TreeError::Malformed));
         }
+
         let draft = Path::new(DRAFT);
         let create_directory = |path: &Path| dir.create_directory(path).map_err(io::Error::from);
         let mut listing = Vec::new();
         let read = self.read_blob(root, &mut listing)?;
         let tree = Tree::from_bytes(&listing).map_err(invalid)?;
+
         let mut written = read
             .and_then(|()| check_entries(&tree))
             .and_then(|()| create_directory(draft));

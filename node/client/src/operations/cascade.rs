@@ -75,12 +75,14 @@ pub fn cascade<E: From<EventsError>>(
         [] => ClassSet::ALL,
         classes => ClassSet::of(classes),
     };
+
     // A step may be empty, but a cascade that selects nobody is refused.
     let plan = events::plan_with_agents(wallet.client(), order)?;
     let order = &EventRequest {
         capabilities: plan.capabilities.names().map(str::to_owned).collect(),
         ..order.clone()
     };
+
     let mut machine = Cascade::new(form, classes);
     let mut result = CascadeResult {
         form,
@@ -89,6 +91,7 @@ pub fn cascade<E: From<EventsError>>(
         steps: Vec::new(),
         report: None,
     };
+
     // A program's class is measured, so it may change between two steps. Its class at the start
     // decides its turn.
     let has_fixed_turns =
@@ -99,6 +102,7 @@ pub fn cascade<E: From<EventsError>>(
             CascadeNext::Stopped => break "stopped".clone_into(&mut result.state),
             CascadeNext::Done => break "done".clone_into(&mut result.state),
         };
+
         let reports = if has_fixed_turns {
             let starts = batches(&plan.selected, step.classes)
                 .into_iter()
@@ -107,6 +111,7 @@ pub fn cascade<E: From<EventsError>>(
         } else {
             wait_in_turn([start(wallet, order, &step).map(Some)], wait)?
         };
+
         let enrolled = reports.iter().map(|report| report.selected).sum();
         let ready = reports
             .iter()
@@ -118,12 +123,14 @@ pub fn cascade<E: From<EventsError>>(
             on_step(&row);
             result.steps.push(row);
         }
+
         result.report = reports.into_iter().next_back().or(result.report);
         if result.report.as_ref().is_some_and(is_cancelled) {
             "stopped".clone_into(&mut result.state);
             return Ok(result);
         }
     }
+
     result.reached = !result.steps.is_empty() && result.steps.iter().all(|step| step.reached);
     Ok(result)
 }

@@ -26,6 +26,7 @@ impl Signer {
             ProposalSimulation::Succeeds(effects) => effects,
             ProposalSimulation::Fails { reason, .. } => return Err(SignerError::Invalid(reason)),
         };
+
         let mut lines = effects.changes;
         lines.extend(
             effects
@@ -39,6 +40,7 @@ impl Signer {
                 .iter()
                 .map(|other| format!("Proposal {other} changes the same thing.")),
         );
+
         let track = effects.track;
         let voting = SpanMs(effects.rules.voting_ms);
         let limit = if effects.ends_early { "at most " } else { "" };
@@ -53,6 +55,7 @@ impl Signer {
                 self.name, effects.deposit_uftns
             ));
         }
+
         let op = Operation::Propose(Propose {
             title,
             description,
@@ -107,6 +110,7 @@ impl Signer {
                 "Revoked the delegation",
             ),
         };
+
         self.transact(
             Operation::DelegateVotes(DelegateVotes { to, topic }),
             vec![preview],
@@ -143,6 +147,7 @@ impl Signer {
         if !simulated.succeeded {
             return Err(SignerError::Invalid(simulated.outcome));
         }
+
         if step == Step::Preview {
             if !simulated.fee_uftns.is_zero() {
                 preview.push(format!("The fee is {}.", simulated.fee_uftns));
@@ -159,6 +164,7 @@ impl Signer {
                 .join("\n")
                 .into());
         }
+
         let row = self.wallet.execute(op, FINAL_TIMEOUT)?;
         let created: String = row.created.iter().map(|id| format!(" {id}")).collect();
         Ok(format!("{done}{created}: final in block {}.", block(row.height)).into())

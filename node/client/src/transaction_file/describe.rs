@@ -21,6 +21,7 @@ impl TransactionFile {
 /// The patterns name every field, so that a new field cannot be signed without being shown.
 fn lines(op: &Operation) -> Vec<String> {
     let optional = |name: &str, text: &str| (!text.is_empty()).then(|| format!("  {name}: {text}"));
+
     let (summary, details): (String, Vec<String>) = match op {
         Operation::Freeze(Freeze {
             scope,
@@ -99,6 +100,7 @@ fn lines(op: &Operation) -> Vec<String> {
             )
         }
     };
+
     [vec![summary], details].concat()
 }
 
@@ -111,6 +113,7 @@ fn fields(path: &str, value: &Value, lines: &mut Vec<String>) {
             lines,
         )
     };
+
     match value {
         Value::Object(entries) => {
             for (name, value) in entries {

@@ -131,11 +131,13 @@ impl TransactionFile {
         if tx.context() != context {
             return Err(FileError::OtherChain(tx.chain));
         }
+
         // Read the nonce first. If this transaction has used it, the lookup below then finds the
         // transaction.
         let account = client.account(&tx.account)?;
         let row = client.transaction(&tx.id())?;
         let outcome = row.outcome.unwrap_or_default();
+
         Ok(match (row.succeeded, row.height) {
             (Some(true), Some(height)) => Fate::Executed { height, outcome },
             (Some(false), Some(height)) => Fate::Rejected {
@@ -161,6 +163,7 @@ impl TransactionFile {
             cursor: None,
         };
         let page = client.call(routes::ACCOUNT_HISTORY.at(&tx.account).query(&query))?;
+
         let users = page
             .rows
             .into_iter()
@@ -173,6 +176,7 @@ impl TransactionFile {
         let Some((height, by, operation)) = first else {
             return Ok(Fate::NonceUsed);
         };
+
         let time = match client.block(height) {
             // A member of a private mesh keeps only the receipts of its old transactions.
             Err(ClientError::Refused(problem)) if problem.status == 404 => {
@@ -183,6 +187,7 @@ impl TransactionFile {
         if time > tx.valid_until {
             return Ok(Fate::Expired(tx.valid_until));
         }
+
         Ok(Fate::Superseded {
             by,
             operation,

@@ -150,6 +150,7 @@ impl TransactionFile {
         let (context, now) = client.chain()?;
         let account = op.sender(account);
         let row = client.account(&account)?;
+
         let nonce = options
             .nonce
             .unwrap_or_else(|| nonce_for(&op, row.pending_nonce, now));
@@ -159,6 +160,7 @@ impl TransactionFile {
                 row.next_nonce
             )));
         }
+
         let (default_ms, max_ms) = validity_ms(&op);
         let valid_ms = options.valid_ms.unwrap_or(default_ms);
         if valid_ms > max_ms {
@@ -169,12 +171,14 @@ impl TransactionFile {
                 "a {name} can be valid for at most {limit}, not {asked}"
             )));
         }
+
         let valid_until = now.plus_ms(valid_ms);
         let tx = Transaction::new(&context, account, nonce, valid_until, FEE_LIMIT_DEFAULT, op);
         let signers = fetch_signers(client, &tx, policy)?;
         if !policy.keys.iter().any(|key| signers.contains(key)) {
             return Err(wrong_key(&tx));
         }
+
         // The first transaction of a multisig account must reveal the policy from which its address
         // is derived.
         let revealed =
@@ -201,10 +205,12 @@ impl TransactionFile {
                 "format version {version}; this program supports version {VERSION}"
             )));
         }
+
         let Stored { hex, signers, .. } =
             serde_json::from_str(text).map_err(|error| malformed(&error))?;
         let bytes = hex::decode(hex).map_err(|error| malformed(&error))?;
         let signed = SignedTransaction::from_bytes(&bytes).map_err(|error| malformed(&error))?;
+
         let is_ordered = signed
             .signatures
             .is_sorted_by(|one, next| one.key < next.key);
@@ -216,6 +222,7 @@ impl TransactionFile {
         if signed.tx.sponsor.is_some() || !signed.sponsor_signatures.is_empty() {
             return Err(malformed(&"it names a sponsor"));
         }
+
         let hash = signed.tx.signing_hash();
         match signed
             .signatures
@@ -293,12 +300,14 @@ impl TransactionFile {
             op,
             ..
         } = &self.signed.tx;
+
         if !self.accepts(key) {
             return Err(wrong_key(&self.signed.tx));
         }
         if now > *valid_until {
             return Err(FileError::Closed(Fate::Expired(*valid_until)));
         }
+
         let invalid = |reason: String| Err(FileError::Invalid(reason));
         let latest = now.plus_ms(validity_ms(op).1 + CLOCK_SKEW_MS);
         if *valid_until > latest {
@@ -311,6 +320,7 @@ impl TransactionFile {
                 "the fee limit is {fee_limit}, above the maximum of {FEE_LIMIT_DEFAULT}"
             ));
         }
+
         if !op.needs_operators() {
             return Ok(());
         }
@@ -319,6 +329,7 @@ impl TransactionFile {
         {
             return invalid(format!("the freeze would have ended at {}", freeze.until));
         }
+
         let operators = Operators {
             threshold: self.signers.threshold,
             keys: self.signers.keys.to_vec(),

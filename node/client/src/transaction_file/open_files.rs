@@ -71,9 +71,11 @@ impl OpenFiles {
             .iter()
             .filter(|other| other.genesis == tx.genesis && other.id != id)
             .collect();
+
         let free = (nonce..u64::MAX)
             .find(|free| others.iter().all(|other| other.nonce != *free))
             .unwrap_or(nonce);
+
         let warning = |other: &&Entry| {
             format!(
                 "Warning: this transaction shares nonce {nonce} with {}. Only the one that is \
@@ -93,13 +95,13 @@ impl OpenFiles {
     /// the node only if the account has an unexpired file.
     pub fn superseded_by_next(&self, client: &ApiClient, account: AccountId) -> Vec<String> {
         let entries = self.unexpired(account);
-        let next = || {
-            Some((
-                client.status().ok()?.genesis,
-                client.account(&account).ok()?.pending_nonce,
-            ))
-        };
-        let next = if entries.is_empty() { None } else { next() };
+        if entries.is_empty() {
+            return Vec::new();
+        }
+        let next = client.status().ok().and_then(|status| {
+            Some((status.genesis, client.account(&account).ok()?.pending_nonce))
+        });
+
         let warning = |entry: &Entry| {
             format!(
                 "Warning: this transaction supersedes {}, which has not been \
@@ -119,6 +121,7 @@ impl OpenFiles {
             .recursive(true)
             .mode(0o700)
             .create(&self.dir)?;
+
         for old in self
             .entries()
             .filter(|old| old.valid_until.plus_ms(CLOCK_SKEW_MS).0 < wall_ms())
@@ -126,6 +129,7 @@ impl OpenFiles {
             // Another process may have removed the entry already.
             let _ = fs::remove_file(self.path(&old.id));
         }
+
         let Transaction {
             genesis,
             account,
