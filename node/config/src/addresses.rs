@@ -35,6 +35,7 @@ pub(super) fn check_origin(text: &str) -> Result<(), InvalidText> {
     let (Some(host), Some(port)) = (url.host_str(), url.port_or_known_default()) else {
         return Err(InvalidText::Origin);
     };
+
     // The server compares origins as text, so even a trailing slash is an error.
     let forms = [
         format!("{}://{host}", url.scheme()),

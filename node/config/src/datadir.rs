@@ -241,6 +241,7 @@ impl DataDir {
         make_folder(path)?;
         let lock = lock(path)?;
         let store_id = load_or_create_store_id(path)?;
+
         let marker = path.join(DATABASE_MARKER);
         let is_marked = marker.try_exists();
         let has_run = is_marked.map_err(|source| DataDirError::Io {
@@ -253,6 +254,7 @@ impl DataDir {
                 path: path.to_owned(),
             });
         }
+
         for folder in FOLDERS {
             make_folder(&path.join(folder))?;
         }
@@ -312,6 +314,7 @@ impl DataDir {
     pub fn move_ledger_to(&self, name: &str, halt_report: &Path) -> Result<(), DataDirError> {
         let aside = self.path.join(name);
         make_folder(&aside)?;
+
         // The marker moves first. Otherwise a crash would look like the loss of the database.
         let ledger_copy = self.path.join(LEDGER_COPY_FILE);
         for path in [
@@ -332,6 +335,7 @@ impl DataDir {
                 })?;
             }
         }
+
         make_folder(&self.db())
     }
 
@@ -425,6 +429,7 @@ pub fn lock(dir: &Path) -> Result<DirLock, DataDirError> {
             source,
         }
     };
+
     let opened = OpenOptions::new()
         .read(true)
         .write(true)
@@ -433,6 +438,7 @@ pub fn lock(dir: &Path) -> Result<DirLock, DataDirError> {
         .mode(0o600)
         .open(&path);
     let mut file = opened.map_err(io("opening"))?;
+
     match flock(&file, FlockOperation::NonBlockingLockExclusive) {
         Ok(()) => {}
         Err(rustix::io::Errno::WOULDBLOCK) => {
@@ -443,6 +449,7 @@ pub fn lock(dir: &Path) -> Result<DirLock, DataDirError> {
         }
         Err(errno) => return Err(io("locking")(errno.into())),
     }
+
     let written = file
         .set_len(0)
         .and_then(|()| file.rewind())
@@ -469,6 +476,7 @@ fn load_or_create_store_id(dir: &Path) -> Result<[u8; 32], DataDirError> {
             source,
         }
     };
+
     match fs::read_to_string(&path) {
         Ok(text) => {
             let mut id = [0_u8; 32];
@@ -483,11 +491,14 @@ fn load_or_create_store_id(dir: &Path) -> Result<[u8; 32], DataDirError> {
         }
         Err(error) => return Err(io("reading")(error)),
     }
+
+    // A new id is created only if there is no database yet.
     if has_database(dir)? {
         return Err(DataDirError::StoreIdMissing {
             path: dir.to_owned(),
         });
     }
+
     let mut id = [0_u8; 32];
     getrandom::fill(&mut id).map_err(|error| DataDirError::NoRandomness {
         reason: error.to_string(),

@@ -23,11 +23,13 @@ pub fn with_setting(
     let origin = Origin::File(path.to_owned());
     let key = schema::find(name).ok_or_else(|| schema::unknown(&origin, name))?;
     let value = key.take_text(&origin, value)?.to_toml().to_string();
+
     let sections: BTreeMap<String, BTreeMap<String, Spanned<toml::Value>>> =
         toml::from_str(text).map_err(|error| ConfigError::Syntax {
             path: path.to_owned(),
             message: error.to_string(),
         })?;
+
     let (section, short_name) = key.split();
     let changed = match sections.get(section).and_then(|keys| keys.get(short_name)) {
         Some(old_value) => {
@@ -37,6 +39,7 @@ pub fn with_setting(
         }
         None => with_line(text, section, &format!("{short_name} = {value}")),
     };
+
     Layers::new().text(path, &changed)?.finish()?;
     Ok(changed)
 }

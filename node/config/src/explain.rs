@@ -14,6 +14,7 @@ pub fn explain() -> String {
          # The environment variable MESH30K_<SECTION>_<KEY> overrides a key (lists are \
          comma-separated). A flag overrides both.\n",
     );
+
     for (section, about) in SECTIONS {
         let _ = write!(text, "\n# {about}\n[{section}]\n");
         for key in KEYS.iter().filter(|key| key.split().0 == section) {

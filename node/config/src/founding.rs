@@ -101,6 +101,7 @@ pub fn begin(
 ) -> Result<NetworkDescription, TableError> {
     let set = set.iter().map(|change| (change.parameter, change.value));
     let parameters = Parameters::defaults_with(PARAMETERS.into_iter().chain(set));
+
     let constitution = Constitution {
         min_quorum_ppm: CONSTITUTION
             .min_quorum_ppm
@@ -113,6 +114,7 @@ pub fn begin(
             .min(parameters.get(Parameter::TimelockMs)),
         ..CONSTITUTION
     };
+
     let genesis = Genesis {
         chain,
         time,
@@ -175,12 +177,14 @@ pub fn add_validator(network: &mut NetworkDescription, name: &str, validator: Fo
         registration: validator.node,
         renewable_ppm: 0,
     });
+
     let node = NodeId(genesis.nodes.len() as u64);
     genesis.validators.0.push(Validator {
         node,
         key: validator.validator_key,
         account,
     });
+
     // Validators hold these roles for the first term, until governance appoints others.
     let roles = [ElectedRole::Oracle, ElectedRole::Reviewer];
     genesis

@@ -71,6 +71,7 @@ impl Layers {
                     path: path.to_owned(),
                     message: error.to_string().trim_end().to_owned(),
                 })?;
+
         for (section, content) in &table {
             let keys = match content.as_table() {
                 Some(keys) if is_section(section) => keys,
@@ -167,6 +168,7 @@ impl Layers {
                 section.insert(name.to_owned(), value);
             }
         }
+
         let built = table.try_into();
         let mut config: Config = built.map_err(|error: toml::de::Error| ConfigError::Assembly {
             message: error.to_string(),
@@ -181,6 +183,7 @@ impl Layers {
     fn resolve_paths(&self, config: &mut Config) {
         let Some(dir) = &self.dir else { return };
         let is_from_file = |name: &str| matches!(self.origin(name), Origin::File(_));
+
         for (name, path, default) in [
             ("node.data_dir", &mut config.node.data_dir, dir.clone()),
             (
@@ -195,6 +198,7 @@ impl Layers {
                 *path = dir.join(&*path);
             }
         }
+
         let carbon = &mut config.carbon;
         for (name, path) in [
             ("carbon.key_file", &mut carbon.key_file),
@@ -216,6 +220,7 @@ impl Layers {
         if upper > lower {
             return Ok(());
         }
+
         // Report the error against the key that the user set.
         let key = ["node.disk_resume_mib", "node.disk_read_only_mib"]
             .into_iter()
@@ -226,6 +231,7 @@ impl Layers {
         } else {
             lower
         };
+
         let reason = format!(
             "node.disk_resume_mib ({upper} MiB) must be greater than node.disk_read_only_mib \
              ({lower} MiB)"

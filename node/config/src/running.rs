@@ -107,6 +107,7 @@ impl RunningTestnet {
                 });
             }
         };
+
         let ended = match i32::try_from(self.pid).ok().and_then(Pid::from_raw) {
             Some(pid) if is_driver => kill_process(pid, Signal::TERM).is_ok(),
             _ => false,

@@ -242,6 +242,7 @@ impl Key {
                 limit: MAX_TEXT_BYTES,
             });
         }
+
         let unexpected = || InvalidText::Unexpected {
             expected: self.expects(),
             nearest: None,

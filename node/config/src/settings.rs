@@ -350,6 +350,7 @@ impl ClassShares {
         let total: u64 = self.0.iter().copied().map(u64::from).sum::<u64>().max(1);
         let exact = self.0.map(|share| u64::from(share) * u64::from(count));
         let mut counts = exact.map(|product| u32::try_from(product / total).unwrap_or(u32::MAX));
+
         let mut order: Vec<usize> = (0..counts.len()).collect();
         order.sort_by_key(|class| {
             std::cmp::Reverse(exact.get(*class).map_or(0, |product| product % total))
@@ -383,6 +384,7 @@ impl FromStr for ClassShares {
                 part: part.to_owned(),
             };
             let (class, share) = part.trim().split_once('=').ok_or_else(expected)?;
+
             let share = share
                 .parse()
                 .ok()
@@ -394,6 +396,7 @@ impl FromStr for ClassShares {
                 .find(|(known, _)| known.as_str() == class);
             *slot.ok_or_else(expected)?.1 = share;
         }
+
         if shares.iter().all(|share| *share == 0) {
             return Err(SharesError::AllZero);
         }

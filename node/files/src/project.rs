@@ -97,12 +97,14 @@ pub fn git_paths(repository: &Path, args: &[&str], separator: u8) -> Option<Vec<
     git.args(["-c", "core.fsmonitor=", "-c", "core.hooksPath=/dev/null"])
         .env("GIT_ALLOW_PROTOCOL", "")
         .env("GIT_NO_LAZY_FETCH", "1");
+
     // The shims of version managers let the current directory choose the program.
     git.current_dir("/").arg("-C").arg(repository).args(args);
     // In a hook, these describe the outermost repository.
     git.env_remove("GIT_DIR")
         .env_remove("GIT_WORK_TREE")
         .env_remove("GIT_INDEX_FILE");
+
     let output = git.output().ok().filter(|output| output.status.success())?;
     let names = output
         .stdout

@@ -125,6 +125,7 @@ pub(crate) fn read_alerts(bytes: &[u8], now: TimeMs) -> Result<Vec<DisasterAlert
     if bytes.is_empty() {
         return Ok(Vec::new());
     }
+
     let Collection { features } = parse_json(bytes)?;
     if features.len() > MAX_EVENTS {
         return Err(FeedError::Format(format!(
@@ -132,6 +133,7 @@ pub(crate) fn read_alerts(bytes: &[u8], now: TimeMs) -> Result<Vec<DisasterAlert
             features.len()
         )));
     }
+
     let mut alerts = Vec::new();
     let mut errors = Vec::new();
     for feature in &features {
@@ -140,12 +142,14 @@ pub(crate) fn read_alerts(bytes: &[u8], now: TimeMs) -> Result<Vec<DisasterAlert
             Err(error) => errors.push(error),
         }
     }
+
     let count = errors.len();
     match errors.pop() {
         Some(error) if count == features.len() => return Err(error),
         Some(error) => tracing::warn!(count, %error, "skipping faulty events of the disaster feed"),
         None => {}
     }
+
     alerts.retain(|alert| now < alert.until);
     Ok(alerts)
 }

@@ -61,11 +61,13 @@ pub(crate) fn read_intensities(
         document.zone.as_deref().ok_or_else(|| missing("zone"))?,
         zone,
     )?;
+
     let values = values(
         document.history.take().unwrap_or_else(|| vec![document]),
         zone,
     )?;
     let (&at, &(grams, is_estimated)) = values.last_key_value().ok_or(FeedError::NoValue)?;
+
     let latest = Reading {
         at: not_future(at, now)?,
         mg_per_kwh: milligrams(grams)?,

@@ -129,12 +129,14 @@ pub fn start(
         Err(_) if has_source => Some(region.into()),
         Err(_) => None,
     };
+
     let shared = Shared {
         settings: settings.clone(),
         metrics: metrics.clone(),
         polled: Arc::default(),
         stop: stop.clone(),
     };
+
     let follow = |zone: Zone| {
         let known = Mutex::new(BTreeMap::new());
         let parse = move |bytes: &[u8], now| {
@@ -153,6 +155,7 @@ pub fn start(
             ),
         )
     };
+
     let forecast = if !settings.forecast_source.is_empty()
         && let Some(zone) = own_zone
     {
@@ -167,12 +170,14 @@ pub fn start(
     } else {
         None
     };
+
     let zones: BTreeSet<Zone> = own_zone
         .iter()
         .chain(&settings.report_zones)
         .copied()
         .collect();
     let zones: BTreeMap<_, _> = zones.into_iter().map(follow).collect();
+
     let disasters = if settings.watch_disasters {
         let gauge = metrics.unknown_places.clone();
         let parse = move |bytes: &[u8], now| {
@@ -198,6 +203,7 @@ pub fn start(
     } else {
         None
     };
+
     if zones.is_empty() && disasters.is_none() {
         return None;
     }
@@ -312,6 +318,7 @@ impl<T> Poller<T> {
             .source
             .fetch()
             .and_then(|bytes| (self.parse)(&bytes, wall()));
+
         let now = wall();
         let label = [self.name.as_str()];
         let was_failing = self.warning(now).is_some();
@@ -320,6 +327,7 @@ impl<T> Poller<T> {
             .fresh
             .with_label_values(&label)
             .set(self.feed().fresh(now).is_some().into());
+
         if let Some(warning) = self.warning(now) {
             metrics.failures.with_label_values(&label).inc();
             tracing::warn!(source = self.source.redacted(), "{warning}");

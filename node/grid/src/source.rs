@@ -95,6 +95,7 @@ impl Source {
         if !self.location.contains("://") {
             return read_file(&self.location);
         }
+
         let uri: Uri = self
             .location
             .parse()
@@ -104,10 +105,13 @@ impl Source {
             || host
                 .parse()
                 .is_ok_and(|address: IpAddr| address.is_loopback());
+
+        // The key never crosses a network in plain text.
         let key = self.key()?;
         if key.is_some() && !is_loopback && uri.scheme_str() != Some("https") {
             return Err(FeedError::PlainHttp);
         }
+
         let config = ureq::Agent::config_builder()
             .timeout_global(Some(Duration::from_millis(self.timeout_ms)))
             .max_redirects(0)
@@ -120,9 +124,11 @@ impl Source {
         }
         .build()
         .into();
-        let request = key.into_iter().fold(agent.get(uri), |request, key| {
-            request.header("auth-token", key)
-        });
+
+        let mut request = agent.get(uri);
+        if let Some(key) = key {
+            request = request.header("auth-token", key);
+        }
         let failed = |error: ureq::Error| match error {
             ureq::Error::Timeout(_) => FeedError::Timeout(SpanMs(self.timeout_ms)),
             error => FeedError::Request(short(&error.to_string())),

@@ -100,6 +100,7 @@ impl NodeIdentity {
             }
             seed => seed,
         };
+
         let account_seed = read(ACCOUNT_KEY_FILE)?;
         Ok(Self {
             transport_seed: read(TRANSPORT_KEY_FILE)?,
@@ -192,6 +193,7 @@ pub fn are_exposed(dir: &Path, allows_group: bool) -> Result<bool, IdentityError
         action: "checking permissions",
         source,
     };
+
     for entry in dir.read_dir().map_err(|source| io(dir, source))? {
         let path = entry.map_err(|source| io(dir, source))?.path();
         if path.extension().is_some_and(|ending| ending == "key")

@@ -390,6 +390,7 @@ impl Tokens {
         if self.row(id).map_or(Uftns::ZERO, |row| row.limit_uftns) == limit_uftns {
             return Ok(());
         }
+
         self.change(|spenders| {
             if spenders
                 .iter()
@@ -397,6 +398,7 @@ impl Tokens {
             {
                 return Err(TokenError::Taken(name));
             }
+
             let request = TokenRequest {
                 name,
                 limit_uftns,
@@ -411,6 +413,7 @@ impl Tokens {
                 .or_insert_with(|| Spender::new(request))
                 .grant
                 .limit_uftns = limit_uftns;
+
             if spenders.len() > TOKENS_MAX {
                 Err(TokenError::TooMany)
             } else {

@@ -118,9 +118,11 @@ impl NetworkDescription {
                 successor: self.successor.clone(),
             });
         }
+
         if let Some(at) = self.expiry().filter(|at| now >= *at) {
             return Err(NetworkFileError::Expired { at, now });
         }
+
         // A private mesh starts when it is founded, even if the founder's clock or this one is
         // wrong.
         if now.plus_ms(CLOCK_SKEW_MS) < self.starts && !self.genesis.kind().is_membership_closed() {
@@ -129,6 +131,7 @@ impl NetworkDescription {
                 now,
             });
         }
+
         if self.protocol > NEWEST_VERSION {
             return Err(NetworkFileError::Protocol {
                 needed: self.protocol,

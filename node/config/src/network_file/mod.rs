@@ -120,6 +120,7 @@ impl NetworkFile {
     fn open(mut envelope: Envelope) -> Result<Self, NetworkFileError> {
         envelope.network.sort_all_objects();
         let description = NetworkDescription::deserialize(&envelope.network)?;
+
         at_most("signatures", envelope.signatures.len(), MAX_KEYS)?;
         at_most(
             "operators",
@@ -136,11 +137,13 @@ impl NetworkFile {
             envelope.contacts.len(),
             description::ADDRESSES_MAX,
         )?;
+
         let found = description.genesis.hash();
         let named = envelope.genesis_hash;
         if found != named {
             return Err(NetworkFileError::GenesisHash { found, named });
         }
+
         let genesis = &description.genesis;
         let proven = description
             .operators_proof
@@ -150,6 +153,7 @@ impl NetworkFile {
         let proven =
             proven.map_err(|error| NetworkFileError::UnprovenOperators(Box::new(error)))?;
         let operators = proven.unwrap_or_else(|| genesis.operators.clone());
+
         Ok(Self {
             description,
             operators,
@@ -334,6 +338,7 @@ impl NetworkFile {
                 known: known.fingerprint(),
             });
         }
+
         self.verify_signatures()?;
         if self.operators != known.operators {
             let found = self.description.operators_height();
@@ -344,6 +349,7 @@ impl NetworkFile {
                 Err(NetworkFileError::EarlierOperators { found, known })
             };
         }
+
         let found = self.description.edition;
         let newest = known.description.edition;
         if found <= newest && self.envelope.network != known.envelope.network {

@@ -270,12 +270,15 @@ impl ConfinedDir {
         fill: impl FnOnce(&mut File) -> io::Result<bool>,
     ) -> Result<()> {
         let (parent, name) = self.parent(path, Self::ensure_subdirectory)?;
+
+        // The new file keeps the permissions of the old one.
         let permissions = match parent.inspect(name) {
             Ok(old) if old.is_dir() => return Err(ConfinedError::NotFile(name.into())),
             Ok(old) => Some(Permissions::from_mode(old.mode() & 0o777)),
             Err(error) if error.is_not_found() => None,
             Err(error) => return Err(error),
         };
+
         let temporary = temporary_name(writer);
         let mut is_wanted = false;
         parent.write_new(&temporary, |file| {
@@ -288,6 +291,7 @@ impl ConfinedDir {
         if !is_wanted {
             return Ok(parent.dir.remove_file(&temporary)?);
         }
+
         parent
             .dir
             .rename(&temporary, &parent.dir, name)

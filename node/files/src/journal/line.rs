@@ -46,10 +46,12 @@ pub(super) fn is_torn(tail: &[u8], offset: u64) -> bool {
         .rposition(|byte| *byte != 0)
         .map_or(0, |last| last + 1);
     let (written, zeros) = tail.split_at(written_bytes);
+
     let is_sector_start = (offset + written_bytes as u64).is_multiple_of(SECTOR_BYTES);
     if !zeros.is_empty() && !written.is_empty() && !is_sector_start {
         return false;
     }
+
     let has_form = written
         .iter()
         .zip(PREFIX_FORM)
@@ -64,6 +66,7 @@ pub(super) fn is_torn(tail: &[u8], offset: u64) -> bool {
     let Some(length) = declared_length(prefix) else {
         return false;
     };
+
     // One zero in place of the newline may be a changed byte.
     let is_newline_zeroed = json.len() == length && zeros.len() == 1;
     has_form && json.len() <= length && !is_newline_zeroed

@@ -164,6 +164,7 @@ impl<T: Serialize + DeserializeOwned> Journal<T> {
             .write(true)
             .open(&self.path)
             .map_err(failed)?;
+
         // The sync keeps a power loss from mixing the old tail with the new records.
         let remove_tail = || {
             file.set_len(self.end.offset)
@@ -173,6 +174,7 @@ impl<T: Serialize + DeserializeOwned> Journal<T> {
             remove_tail().map_err(failed)?;
             self.has_torn_tail = false;
         }
+
         if let Err(error) = write(&file, &bytes, self.end.offset) {
             // Otherwise a restart could find records that the caller believes were not written.
             self.has_torn_tail = remove_tail().is_err();
@@ -189,6 +191,7 @@ impl<T: Serialize + DeserializeOwned> Journal<T> {
         } else {
             Vec::new()
         };
+
         let mut end = self.end;
         for record in records {
             let mut json =
@@ -202,11 +205,13 @@ impl<T: Serialize + DeserializeOwned> Journal<T> {
                     bytes: json.len(),
                 });
             }
+
             // Raw JSON values can contain newlines, but only as white space.
             json.retain(|byte| *byte != b'\n');
             end.checksum = line::write(&mut bytes, end.checksum, &json);
             end.records += 1;
         }
+
         end.offset += bytes.len() as u64;
         Ok((bytes, end))
     }

@@ -54,6 +54,7 @@ impl<T: DeserializeOwned> Reader<T> {
         if self.has_torn_tail {
             return Ok(None);
         }
+
         let bytes = self.read_line(line::BYTES_MAX)?;
         let Some(complete) = bytes.strip_suffix(b"\n") else {
             if bytes.len() == line::BYTES_MAX || !line::is_torn(&bytes, self.end.offset) {
@@ -62,6 +63,7 @@ impl<T: DeserializeOwned> Reader<T> {
             self.has_torn_tail = !bytes.is_empty();
             return Ok(None);
         };
+
         let (json, checksum) =
             line::verify(complete, self.end.checksum).map_err(|damage| self.damaged(damage))?;
         let record = serde_json::from_slice(json)

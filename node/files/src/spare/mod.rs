@@ -80,24 +80,27 @@ const PROTECTED: [(&str, Kind); 22] = [
 
 /// Returns the kind of the file with this relative path, if it is protected.
 fn kind_of(name: &str) -> Option<Kind> {
-    let is_match = |pattern: &str| match pattern.split_once('*') {
-        None => pattern == name,
-        Some((before, after)) => {
-            let stem = name
-                .strip_prefix(before)
-                .and_then(|rest| rest.strip_suffix(after));
-            stem.is_some_and(|stem| {
-                !stem.starts_with('.') && !stem.contains('/') && !stem.ends_with(".damaged")
-            })
-        }
-    };
     if name.contains(SEPARATOR) {
         return None;
     }
     PROTECTED
         .iter()
-        .find(|(pattern, _)| is_match(pattern))
+        .find(|(pattern, _)| is_match(pattern, name))
         .map(|(_, kind)| *kind)
+}
+
+/// Returns whether `name` matches `pattern`. Its `*` matches no hidden name, no `/`, and no name
+/// that ends with `.damaged`.
+fn is_match(pattern: &str, name: &str) -> bool {
+    let Some((before, after)) = pattern.split_once('*') else {
+        return pattern == name;
+    };
+    let stem = name
+        .strip_prefix(before)
+        .and_then(|rest| rest.strip_suffix(after));
+    stem.is_some_and(|stem| {
+        !stem.starts_with('.') && !stem.contains('/') && !stem.ends_with(".damaged")
+    })
 }
 
 fn copy_path(dir: &Path, name: &str) -> PathBuf {

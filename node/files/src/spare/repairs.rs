@@ -78,6 +78,7 @@ pub fn repair(dir: &Path) -> Result<Vec<Repair>, RepairError> {
         path: dir.to_owned(),
         source,
     })?;
+
     let mut repairs = Vec::new();
     for name in names {
         let Some(kind) = kind_of(&name) else { continue };
@@ -85,6 +86,7 @@ pub fn repair(dir: &Path) -> Result<Vec<Repair>, RepairError> {
         let repaired = repair_file(&path, &copy_path(dir, &name), kind);
         repairs.extend(repaired.map_err(|source| RepairError { path, source })?);
     }
+
     for (name, effect) in RESETTABLE {
         let path = dir.join(name);
         if reset_if_damaged(&path).map_err(|source| RepairError {
@@ -109,6 +111,7 @@ pub fn replacements(dir: &Path) -> io::Result<BTreeMap<PathBuf, Vec<u8>>> {
         let Some(kind) = kind_of(&name) else { continue };
         let path = dir.join(&name);
         let copy = copy_path(dir, &name);
+
         // A writer changes the copy first. In this order, the copy is therefore never older than
         // the file.
         let found = if_present(fs::read(&path))?;
@@ -153,11 +156,13 @@ fn repair_file(path: &Path, copy: &Path, kind: Kind) -> io::Result<Option<Repair
         if_present(fs::remove_file(copy))?;
         return Ok(None);
     }
+
     let found = if_present(fs::read(path))?;
     let saved = read_copy(copy);
     if found == saved {
         return Ok(None);
     }
+
     let mut repair = None;
     if let Some(saved) = &saved {
         if is_damaged(kind, found.as_deref(), saved) {
@@ -168,6 +173,7 @@ fn repair_file(path: &Path, copy: &Path, kind: Kind) -> io::Result<Option<Repair
                 path: path.to_owned(),
             }));
         }
+
         if matches!(kind, Kind::Edited { .. })
             && found.as_ref().is_none_or(|found| saved.starts_with(found))
         {
@@ -179,6 +185,8 @@ fn repair_file(path: &Path, copy: &Path, kind: Kind) -> io::Result<Option<Repair
             });
         }
     }
+
+    // The file is not restored, so its copy follows it.
     let updated = match found {
         // The owner must fix this file, and a copy of the damage would undo that.
         Some(found) if !is_well_formed(kind, &found) => Ok(()),

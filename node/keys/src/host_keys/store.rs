@@ -100,6 +100,7 @@ impl HostKeys {
     /// Same as [`Self::reload`]. Also fails if the file cannot be written.
     pub fn renew(&self) -> Result<Arc<Generation>, IdentityError> {
         self.reload()?;
+
         let path = self.path(self.newest().number().saturating_add(1));
         let io = |source| IdentityError::Io {
             path: path.clone(),
@@ -111,6 +112,7 @@ impl HostKeys {
             Err(error) if error.kind() == ErrorKind::AlreadyExists => {}
             created => created.map_err(io)?,
         }
+
         mesh30k_files::spare::refresh(&path).map_err(io)?;
         self.reload()?;
         Ok(self.newest())
@@ -127,6 +129,7 @@ impl HostKeys {
             action: "listing",
             source,
         };
+
         let mut numbers = Vec::new();
         for entry in fs::read_dir(&self.dir).map_err(io)? {
             let name = entry.map_err(io)?.file_name();
@@ -135,6 +138,7 @@ impl HostKeys {
                 .and_then(|name| name.strip_prefix("host-")?.strip_suffix(".key"));
             numbers.extend(number.and_then(|number| number.parse::<u32>().ok()));
         }
+
         if numbers.len() > GENERATIONS_MAX {
             return Err(IdentityError::TooMany {
                 dir: self.dir.clone(),

@@ -83,6 +83,7 @@ impl KeyFile {
     pub(super) fn open(&self, passphrase: &Passphrase) -> Result<Zeroizing<[u8; 32]>, OpenError> {
         self.check().map_err(OpenError::Damaged)?;
         let cipher = self.cipher(passphrase).map_err(OpenError::Damaged)?;
+
         let payload = Payload {
             msg: &self.ciphertext,
             aad: &self.bound(),
@@ -91,6 +92,7 @@ impl KeyFile {
             .decrypt(Nonce::from_slice(&self.nonce), payload)
             .map_err(|_| OpenError::Wrong)?;
         let opened = Zeroizing::new(opened);
+
         let mut seed = Zeroizing::new([0_u8; 32]);
         if opened.len() != seed.len() {
             return Err(OpenError::Damaged(Defect::SeedLength {

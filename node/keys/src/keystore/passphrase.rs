@@ -42,11 +42,13 @@ impl Passphrase {
             path: path.to_owned(),
             source,
         };
+
         let mut text = Zeroizing::new(String::with_capacity(2 * MAX_BYTES));
         let file = File::open(path).map_err(io)?;
         file.take(2 * MAX_BYTES as u64)
             .read_to_string(&mut text)
             .map_err(io)?;
+
         // Strip the byte order mark that Windows editors add.
         Self::new(
             text.trim_start_matches('\u{feff}')

@@ -83,6 +83,7 @@ impl Keystore {
     ) -> Result<Unlocked, KeystoreError> {
         let old = self.unlock(name, passphrase)?;
         let path = self.next_path(name);
+
         if self.waiting(name)?.is_none() {
             let kdf = self.read(name, &self.path(name))?.kdf();
             let mut seed = Zeroizing::new([0_u8; 32]);
@@ -93,6 +94,7 @@ impl Keystore {
                 .map_err(|defect| defect.in_file(&path))?;
             self.write(name, &path, &file)?;
         }
+
         let next = self.open(name, path.clone(), passphrase)?;
         if next.account() != old.account() {
             let reason = format!(
@@ -119,6 +121,7 @@ impl Keystore {
         self.read(name, &next)?;
         let old_name = old_name(name, &self.read(name, &path)?.public())?;
         let old_path = self.path(&old_name);
+
         let io = |action, path: &PathBuf| {
             let path = path.clone();
             move |source| KeystoreError::Io {
@@ -133,6 +136,7 @@ impl Keystore {
             }
             _ => {}
         }
+
         // The archive link must be durable before the original name is overwritten.
         self.sync()?;
         fs::rename(&next, &path).map_err(io("renaming", &next))?;

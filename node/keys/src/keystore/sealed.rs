@@ -89,6 +89,7 @@ impl<W: Write> SealedWriter<W> {
                 record.len()
             ))
         };
+
         let sealed = self
             .cipher
             .encrypt(&nonce(self.records), record)
@@ -97,6 +98,7 @@ impl<W: Write> SealedWriter<W> {
             .ok()
             .filter(|bytes| *bytes <= RECORD_BYTES_MAX)
             .ok_or_else(too_large)?;
+
         self.records += 1;
         self.out.write_all(&bytes.to_le_bytes())?;
         self.out.write_all(&sealed)
@@ -124,6 +126,7 @@ impl<R: Read> SealedReader<R> {
         if let Some(found) = version_of(&magic).filter(|found| *found > VERSION) {
             return Err(SealedError::Newer { found }.into());
         }
+
         fill(&mut input, &mut flag)?;
         fill(&mut input, &mut salt)?;
         let passphrase = match (magic.as_slice() == MAGIC, flag) {
@@ -131,6 +134,7 @@ impl<R: Read> SealedReader<R> {
             (true, [1]) => Some(ask()?),
             _ => return Err(SealedError::Damaged.into()),
         };
+
         let cipher = cipher(passphrase.as_ref(), &salt).map_err(SealedError::Io)?;
         Ok(Self {
             input,
@@ -153,8 +157,10 @@ impl<R: Read> SealedReader<R> {
         if bytes > RECORD_BYTES_MAX {
             return Err(SealedError::Damaged);
         }
+
         let mut sealed = vec![0_u8; bytes as usize];
         fill(&mut self.input, &mut sealed)?;
+
         let failure = if self.has_passphrase && self.records == 0 {
             SealedError::Passphrase
         } else {

@@ -293,6 +293,7 @@ impl Keystore {
             Err(error) if error.kind() == ErrorKind::NotFound => return Ok(Vec::new()),
             Err(error) => return Err(io(error)),
         };
+
         let mut names = Vec::new();
         for entry in entries {
             let file_name = entry.map_err(io)?.file_name();
@@ -307,6 +308,7 @@ impl Keystore {
                 });
             }
         }
+
         names.sort();
         Ok(names)
     }
@@ -331,12 +333,14 @@ impl Keystore {
             .mode(0o700)
             .create(&self.dir)
             .map_err(io)?;
+
         let mut text =
             serde_json::to_string_pretty(file).map_err(|error| KeystoreError::Damaged {
                 path: path.to_owned(),
                 reason: error.to_string(),
             })?;
         text.push('\n');
+
         mesh30k_files::create(path, text.as_bytes(), Access::Owner).map_err(|source| {
             match source.kind() {
                 ErrorKind::AlreadyExists => KeystoreError::Exists {
@@ -373,6 +377,7 @@ impl Keystore {
             Err(error) if error.kind() == ErrorKind::NotFound => return Err(self.not_found(name)),
             Err(error) => return Err(io(error)),
         };
+
         let mode = file.metadata().map_err(io)?.permissions().mode() & 0o777;
         if mode & 0o077 != 0 {
             return Err(KeystoreError::Exposed {
@@ -380,6 +385,7 @@ impl Keystore {
                 mode,
             });
         }
+
         let mut text = String::new();
         file.take(MAX_FILE_BYTES)
             .read_to_string(&mut text)
@@ -390,6 +396,7 @@ impl Keystore {
         };
         let json: serde_json::Value =
             serde_json::from_str(&text).map_err(|error| damaged(error.to_string()))?;
+
         if let Some(found) = json["version"]
             .as_u64()
             .filter(|found| *found > u64::from(VERSION))
@@ -400,6 +407,7 @@ impl Keystore {
                 supported: VERSION,
             });
         }
+
         if json.get("kind").is_some() {
             let file: ReferenceFile =
                 serde_json::from_str(&text).map_err(|error| damaged(error.to_string()))?;
@@ -408,6 +416,7 @@ impl Keystore {
                 .map(|()| Stored::Reference(file))
                 .map_err(|defect| defect.in_file(path));
         }
+
         let file: KeyFile =
             serde_json::from_str(&text).map_err(|error| damaged(error.to_string()))?;
         file.check()
