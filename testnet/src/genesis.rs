@@ -114,6 +114,7 @@ pub fn compose(
             .map(|user| account(user.key, USER_BALANCE, user.region)),
     );
     accounts.extend(founders.iter().map(|founder| node_account(founder.account)));
+
     let numbered = || (1_u64..).map(NodeId).zip(founders);
     let validators = numbered().map(|(node, founder)| Validator {
         node,
@@ -125,11 +126,13 @@ pub fn compose(
         registration: founder.registration.clone(),
         renewable_ppm: 0,
     });
+
     // On a local testnet, every genesis validator is also an oracle and a reviewer.
     let roles = founders.iter().flat_map(|founder| {
         let account = KeyPolicy::single(founder.account).account();
         [ElectedRole::Oracle, ElectedRole::Reviewer].map(|role| GenesisRole { role, account })
     });
+
     // The guardians' keys have names, because guardians must type their commands before the
     // timelock ends.
     let guardians = users
@@ -139,6 +142,7 @@ pub fn compose(
         role: ElectedRole::Guardian,
         account,
     }));
+
     let genesis = Genesis {
         chain: ChainId::new(CHAIN).map_err(|error| anyhow!("{error}"))?,
         time,
@@ -163,6 +167,7 @@ pub fn compose(
             ..Constitution::default()
         },
     };
+
     genesis
         .initial_changes()
         .context("the local testnet's genesis is invalid")?;

@@ -151,6 +151,7 @@ impl Layout {
         if !path.exists() {
             return Ok(None);
         }
+
         let lock = claim(dir)?;
         let read =
             |path: &Path| fs::read(path).with_context(|| format!("cannot read {}", path.display()));
@@ -164,6 +165,7 @@ impl Layout {
                 kept.dir.display()
             );
         }
+
         let beginning = genesis_file(dir);
         let genesis =
             serde_json::from_slice(&read(&beginning)?).with_context(|| damaged(&beginning))?;
@@ -190,12 +192,14 @@ impl Layout {
                 dir.display()
             );
         }
+
         let made = fs::DirBuilder::new()
             .recursive(true)
             .mode(0o700)
             .create(dir);
         made.with_context(|| format!("cannot create directory {}", dir.display()))?;
         let lock = claim(dir)?;
+
         let mut ports = Ports::default();
         let nodes = (1..=size.nodes).map(|number| {
             let api = if number == 1 {
@@ -206,6 +210,7 @@ impl Layout {
             Draft::make(dir, number, size, api, ports.free()?)
         });
         let drafts = nodes.collect::<Result<Vec<_>>>()?;
+
         let people = UserKeys::make(dir)?;
         let founders: Vec<Founder> = drafts
             .iter()
@@ -223,6 +228,7 @@ impl Layout {
         genesis
             .accounts
             .extend(observers.map(|draft| genesis::node_account(draft.founder.account)));
+
         let nodes = drafts.into_iter().map(|draft| draft.node).collect();
         let layout = Self {
             dir: dir.to_owned(),
@@ -305,6 +311,7 @@ impl Layout {
             &self.genesis_file(),
             &serde_json::to_vec_pretty(&self.genesis)?,
         )?;
+
         let entry = |node: &NodeLayout| BootstrapNode {
             name: node.name.clone(),
             addresses: vec![node.address.clone()],
@@ -314,9 +321,11 @@ impl Layout {
             NetworkFile::new(NetworkDescription::of(self.genesis.clone(), bootstrap))?;
         network.sign(&self.unlock(OPERATOR)?)?;
         write(&self.network_file(), network.to_json().as_bytes())?;
+
         for node in &self.nodes {
             write(&node.config, self.config_of(node)?.as_bytes())?;
         }
+
         let kept = LayoutFile {
             dir: self.dir.clone(),
             size: self.size,
@@ -345,6 +354,7 @@ impl Layout {
             .filter(|address| *address != node.address)
             .map(str::to_owned)
             .collect();
+
         let mut settings = vec![
             ("network.genesis", path(&self.genesis_file())?),
             ("network.bootstrap", Value::List(others)),
@@ -376,6 +386,7 @@ impl Layout {
             ),
             ("log.format", Value::Text("human".to_owned())),
         ];
+
         let back_off = [
             "resources.back_off_when_busy",
             "resources.back_off_when_hot",
@@ -388,6 +399,7 @@ impl Layout {
                 Value::Integer(SNAPSHOT_AFTER_BLOCKS),
             ));
         }
+
         compose(&settings)
             .with_context(|| format!("cannot generate the configuration of {}", node.name))
     }
@@ -406,6 +418,7 @@ impl Draft {
         let data_dir = dir.join(&name).join("data");
         let opened = DataDir::open(&data_dir)?;
         let identity = NodeIdentity::load_or_create(&opened.keys())?;
+
         let transport = identity.transport()?.public();
         let region = genesis::region(Place::of(number).country)?;
         let transport_key = transport
@@ -420,6 +433,7 @@ impl Draft {
             region,
             is_volunteer: true,
         };
+
         let account = identity.account().public();
         let validator = identity.validator().public();
         let address = format!(
@@ -440,6 +454,7 @@ impl Draft {
             region,
             address,
         };
+
         Ok(Self {
             node,
             founder: Founder {
@@ -466,6 +481,7 @@ impl UserKeys {
         let path = passphrase_file(dir);
         let written = mesh30k_files::create(&path, format!("{text}\n").as_bytes(), Access::Owner);
         written.with_context(|| format!("cannot write {}", path.display()))?;
+
         let keystore = Keystore::new(keys_dir(dir));
         let passphrase = Passphrase::new(text)?;
         let create = |name: &str| -> Result<PublicKey> {
@@ -476,6 +492,7 @@ impl UserKeys {
                     .public(),
             ))
         };
+
         let users = USERS.iter().map(|(name, place)| {
             Ok(Person {
                 key: create(name)?,

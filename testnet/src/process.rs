@@ -141,10 +141,12 @@ impl NodeProcess {
         for (variable, value) in environment.variables() {
             command.env(variable, value);
         }
+
         // Use a separate process group, so that Ctrl-C reaches only the supervisor, which then
         // stops the nodes cleanly.
         command.process_group(0);
         die_with_parent(&mut command);
+
         let child = command.spawn().map_err(|source| ProcessError::Io {
             name: name.to_owned(),
             action: "starting the process",

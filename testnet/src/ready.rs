@@ -62,9 +62,11 @@ pub fn wait(
     let mut statuses: Vec<Option<Status>> = vec![None; clients.len()];
     let mut progress = Progress::new(console, u64::from(layout.size.nodes));
     let pace = POLL.max(POLL_PER_NODE.saturating_mul(layout.size.nodes));
+
     loop {
         stop.check()?;
         fleet.check()?;
+
         // Poll only the nodes that have been started.
         let started = fleet.processes().len();
         ask(clients.get(..started).unwrap_or(&clients), &mut statuses);
@@ -75,6 +77,7 @@ pub fn wait(
                 .filter(|status| has_joined(status))
                 .count(),
         )?;
+
         let is_each_ready = statuses.iter().all(is_ready);
         // It is enough to fetch the topology from the first node. If it does not replicate a
         // sector, it queries that sector's voters.
@@ -84,6 +87,7 @@ pub fn wait(
         };
         let missing = missing(&statuses, tree.as_ref(), layout.size.agents);
         let elapsed_us = monotonic_us().saturating_sub(started_us);
+
         if let Some(tree) = tree
             && missing.is_empty()
         {
@@ -102,6 +106,7 @@ pub fn wait(
                 missing.join("; ")
             ));
         }
+
         progress.show(
             elapsed_us,
             statuses.iter().filter(|status| is_ready(status)).count() as u64,
@@ -146,17 +151,20 @@ fn missing(statuses: &[Option<Status>], tree: Option<&MeshTree>, agents: u32) ->
             Some(status) => missing.push(format!("node-{number}: {}", status.not_ready.join(", "))),
         }
     }
+
     let Some(tree) = tree else {
         if missing.is_empty() {
             missing.push("node-1: mesh topology not available yet".to_owned());
         }
         return missing;
     };
+
     let placed: usize = tree.sectors.iter().map(|sector| sector.agents).sum();
     // Allow more agents than expected, because external nodes may have added some.
     if placed < agents as usize {
         missing.push(format!("{placed} of {agents} agents registered"));
     }
+
     for sector in tree
         .sectors
         .iter()
@@ -164,6 +172,7 @@ fn missing(statuses: &[Option<Status>], tree: Option<&MeshTree>, agents: u32) ->
     {
         missing.push(format!("sector {}: no coordinator yet", sector.sector));
     }
+
     let clusters = tree.sectors.iter().flat_map(|sector| &sector.clusters);
     let leaderless: BTreeSet<String> = clusters
         .filter(|cluster| cluster.lead.is_none())
@@ -202,11 +211,13 @@ impl<'a> Progress<'a> {
         let first = missing.first().map_or("", String::as_str);
         self.bar.set_position(ready);
         self.bar.set_message(visible(first).into_owned());
+
         let line = format!("{ready} of {} nodes ready; {first}", self.nodes);
         let is_due = elapsed_us.saturating_sub(self.last_line_us) >= LINE_PACE_US;
         if self.console.is_terminal() || !is_due || line == self.last_line {
             return;
         }
+
         let seconds = elapsed_us / 100_000;
         self.console
             .text(&format!("{}.{} s  {line}", seconds / 10, seconds % 10));

@@ -55,6 +55,7 @@ impl Size {
         else {
             return Err(SizeError::Validators { validators, nodes });
         };
+
         let max = checked.saturating_mul(AGENTS_PER_NODE_MAX);
         if !(checked..=max).contains(&agents) {
             return Err(SizeError::Agents {
@@ -63,6 +64,7 @@ impl Size {
                 max,
             });
         }
+
         Ok(Self {
             nodes: checked,
             validators,

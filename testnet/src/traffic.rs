@@ -98,12 +98,14 @@ impl TrafficMeter {
             total.bytes += now.bytes - before.bytes;
             total.segments += now.segments.saturating_sub(before.segments);
         }
+
         for pid in self.api_ports.keys() {
             self.connections
                 .entry(*pid)
                 .or_default()
                 .push(open.keys().filter(|(owner, ..)| owner == pid).count());
         }
+
         self.open = open;
         self.sampled_us = now_us;
     }
@@ -123,34 +125,40 @@ fn list_sockets() -> Result<String> {
 }
 
 fn parse(sockets: &str, api_ports: &BTreeMap<u32, u16>) -> BTreeMap<Connection, Counters> {
-    let connection = |line: &str| {
-        let pid: u32 = line
-            .split_once(",pid=")?
-            .1
-            .split(',')
-            .next()?
-            .parse()
-            .ok()?;
-        let api_port = *api_ports.get(&pid)?;
-        let mut words = line.split_whitespace().skip(2);
-        let port: u16 = words.next()?.rsplit_once(':')?.1.parse().ok()?;
-        let remote = words.next()?;
-        let sum = |names: [&str; 2]| -> u64 {
-            let fields = line
-                .split_whitespace()
-                .filter_map(|word| word.split_once(':'));
-            fields
-                .filter(|(name, _)| names.contains(name))
-                .filter_map(|(_, value)| value.parse::<u64>().ok())
-                .sum()
-        };
-        let counters = Counters {
-            bytes: sum(["bytes_acked", "bytes_received"]),
-            segments: sum(["segs_out", "segs_in"]),
-        };
-        (port != api_port).then(|| ((pid, port, remote.to_owned()), counters))
+    sockets
+        .lines()
+        .filter_map(|line| parse_line(line, api_ports))
+        .collect()
+}
+
+/// Reads one socket. Returns `None` for that of another process, or of a node's API.
+fn parse_line(line: &str, api_ports: &BTreeMap<u32, u16>) -> Option<(Connection, Counters)> {
+    let pid: u32 = line
+        .split_once(",pid=")?
+        .1
+        .split(',')
+        .next()?
+        .parse()
+        .ok()?;
+    let api_port = *api_ports.get(&pid)?;
+    let mut words = line.split_whitespace().skip(2);
+    let port: u16 = words.next()?.rsplit_once(':')?.1.parse().ok()?;
+    let remote = words.next()?;
+
+    let sum = |names: [&str; 2]| -> u64 {
+        let fields = line
+            .split_whitespace()
+            .filter_map(|word| word.split_once(':'));
+        fields
+            .filter(|(name, _)| names.contains(name))
+            .filter_map(|(_, value)| value.parse::<u64>().ok())
+            .sum()
     };
-    sockets.lines().filter_map(connection).collect()
+    let counters = Counters {
+        bytes: sum(["bytes_acked", "bytes_received"]),
+        segments: sum(["segs_out", "segs_in"]),
+    };
+    (port != api_port).then(|| ((pid, port, remote.to_owned()), counters))
 }
 
 #[cfg(test)]

@@ -121,22 +121,26 @@ pub fn run(options: &UpOptions) -> Result<()> {
              or pass --dir to start a second one"
         );
     }
+
     let stop = StopFlag::install().context("cannot install the Ctrl-C handler")?;
     let console = options.console.clone();
     let dir = match &options.dir {
         Some(dir) => dir.clone(),
         None => fresh_dir()?,
     };
+
     // Use an absolute path. The nodes read it from their configuration and may have a different
     // working directory.
     let dir = std::path::absolute(&dir)
         .with_context(|| format!("cannot resolve the path {}", dir.display()))?;
+
     let resumed = Layout::resume(&dir)?;
     let is_resumed = resumed.is_some();
     let layout = match resumed {
         Some(layout) => layout,
         None => Layout::create_interactive(&dir, size)?,
     };
+
     if is_resumed && !options.agrees(layout.size) {
         let Size {
             nodes,
@@ -156,6 +160,7 @@ pub fn run(options: &UpOptions) -> Result<()> {
             dir.display()
         );
     }
+
     let program = std::env::current_exe().context("cannot locate the current executable")?;
     print_intro(&console, &console.only_if(options.has_details), &layout);
     let started_us = monotonic_us();
@@ -166,6 +171,7 @@ pub fn run(options: &UpOptions) -> Result<()> {
     } else {
         None
     };
+
     let startup = Startup {
         options,
         is_resumed,
@@ -173,6 +179,7 @@ pub fn run(options: &UpOptions) -> Result<()> {
         announced: announced.as_ref(),
     };
     let result = drive(&startup, &layout, &mut fleet, &console, &stop);
+
     drop(announced);
     if !fleet.stop() {
         console.note("Some nodes did not shut down cleanly in time and were killed.");
@@ -217,6 +224,7 @@ fn finish(
             )));
         }
     };
+
     if !options.once {
         console.text("Stopped.");
         return Ok(());
@@ -227,6 +235,7 @@ fn finish(
         }
         return Ok(());
     }
+
     Err(anyhow!(
         "{}; logs are in {}",
         failures.join("; "),
@@ -243,6 +252,7 @@ fn print_intro(console: &Console, details: &Console, layout: &Layout) {
         count(size.nodes as usize, "real node"),
         grouped(u64::from(size.agents))
     ));
+
     details.note(&format!(
         "The rules are those of `mesh30k network launch`, with these exceptions. {} The validators \
          are seated from the start, and are also the oracles and reviewers. Every node has money, \
@@ -312,11 +322,13 @@ fn drive(
     let details = console.only_if(options.has_details);
     let ready = ready::wait(fleet, layout, &details, stop, started_us)
         .context("the mesh failed to start")?;
+
     if let Some(Err(error)) = announced.map(|announced| announced.update(&about(layout, fleet))) {
         console.note(&format!(
             "Cannot update the node list, so other commands see only the first nodes: {error}."
         ));
     }
+
     let report = if is_resumed && !options.once {
         console.text("Resumed the existing testnet; skipping the demo.");
         initial_report(layout.size, &ready)
@@ -327,6 +339,7 @@ fn drive(
         };
         run_demo(&stage, fleet, &ready, options.voting_times())?
     };
+
     console.report(&serde_json::to_string(&report)?);
     if !report.failures.is_empty() {
         console.heading("Failed checks");
@@ -334,6 +347,7 @@ fn drive(
             console.text(failure);
         }
     }
+
     if !options.once {
         print_next_steps(
             console,
@@ -505,6 +519,7 @@ fn print_next_steps(console: &Console, layout: &Layout, is_found: bool, dashboar
         .first()
         .map(crate::layout::NodeLayout::api_url)
         .unwrap_or_default();
+
     let keys = layout.keys_dir();
     let passphrase = layout.passphrase_file();
     let named = format!(
@@ -513,6 +528,7 @@ fn print_next_steps(console: &Console, layout: &Layout, is_found: bool, dashboar
         passphrase.display()
     );
     let named = if is_found { "" } else { &named };
+
     console.heading("The testnet is running");
     match dashboard {
         Ok(url) => {
@@ -524,6 +540,7 @@ fn print_next_steps(console: &Console, layout: &Layout, is_found: bool, dashboar
             page(layout)
         )),
     }
+
     console.note("In another terminal, try:");
     for command in [
         "status --watch",
@@ -532,6 +549,7 @@ fn print_next_steps(console: &Console, layout: &Layout, is_found: bool, dashboar
     ] {
         console.line(&format!("  {program}{named} {command}"));
     }
+
     if layout.dir.join(grid_task::INPUT_FILE).is_file() {
         let command =
             grid_task::command(&format!("{program}{named}"), &layout.dir, layout.size.nodes);
@@ -540,6 +558,7 @@ fn print_next_steps(console: &Console, layout: &Layout, is_found: bool, dashboar
             console.line(&format!("  {line}"));
         }
     }
+
     // Suggest a data directory inside this testnet. The default data directory may belong to an
     // earlier network.
     let guest = layout.dir.join("guest");
@@ -551,6 +570,7 @@ fn print_next_steps(console: &Console, layout: &Layout, is_found: bool, dashboar
     console.note("To add your own node:");
     // Do not wrap the line, so that it can be copied and pasted.
     console.line(&format!("  {join}"));
+
     console.note("Press Ctrl-C to stop the testnet.");
 }
 
@@ -576,6 +596,7 @@ fn watch(
                 ));
             }
         }
+
         let ended = fleet.ended();
         if ended.len() > known {
             console.text(&format!(

@@ -74,6 +74,7 @@ impl Witness {
                 output,
             })
         };
+
         let mut witness = Self((0..count).map(start).collect::<Result<_>>()?);
         // Wait for one reply from each process, so that its startup time is never mistaken for a
         // stall.
@@ -108,6 +109,7 @@ impl Witness {
                 .write_all(instant.as_bytes())
                 .context("a stall witness exited")?;
         }
+
         let read = |sleeper: &mut Sleeper| -> Result<i64> {
             let mut line = String::new();
             sleeper

@@ -35,6 +35,7 @@ impl BaselineServer {
             Err(error) if error.kind() == ErrorKind::NotFound => return Ok(None),
             Err(error) => return Err(error).with_context(|| format!("cannot start {name}")),
         };
+
         for _ in 0..START_TRIES {
             if is_up() {
                 return Ok(Some(rival));
@@ -44,6 +45,7 @@ impl BaselineServer {
             }
             thread::sleep(START_PAUSE);
         }
+
         bail!(
             "{name} is not listening after {:?}",
             START_PAUSE * START_TRIES

@@ -47,6 +47,7 @@ impl FreezeArgs {
                 runs,
             })
         };
+
         [(false, true), (true, true), (false, false), (true, false)]
             .into_iter()
             .map(case)
@@ -67,6 +68,7 @@ impl FreezeCase {
         } else {
             "only the backbone forwards"
         };
+
         let describe = |index: usize| {
             let Some(run) = self.runs.get(index) else {
                 return String::new();
@@ -76,6 +78,7 @@ impl FreezeCase {
                 .map_or_else(|| "never".to_owned(), |us| format!("{} ms", us / 1_000));
             format!("{:.2} % within 1 s (p99: {p99})", run.within_1s * 100.0)
         };
+
         format!(
             "{hubs}, {senders}: median run {}, worst run {}",
             describe(self.runs.len() / 2),

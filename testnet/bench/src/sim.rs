@@ -64,6 +64,7 @@ pub fn run(options: &SimArgs, json: bool) -> Result<()> {
         config.scenario,
         config.seed
     ));
+
     let bar = console.progress(u64::from(config.waves) * config.strategies.len() as u64);
     let report = mesh30k_sim::run_with(&config, &|kind, counted| {
         bar.set_message(format!("{kind}: event {counted}"));
@@ -75,10 +76,12 @@ pub fn run(options: &SimArgs, json: bool) -> Result<()> {
     });
     bar.finish_and_clear();
     let report = report.context("the simulation failed")?;
+
     show(&console, &report, options.explain);
     if json {
         console.report(&serde_json::to_string(&report)?);
     }
+
     let violations = report.violations();
     if !violations.is_empty() {
         bail!(
@@ -99,6 +102,7 @@ fn config(options: &SimArgs) -> Result<SimConfig> {
     if !options.delays.is_empty() && scenario != Scenario::Replayed {
         bail!("--delays requires --scenario replayed, but the scenario is {scenario}");
     }
+
     let replay = if options.delays.is_empty() {
         None
     } else {
@@ -146,6 +150,7 @@ fn show(console: &Console, report: &SimReport, explain: bool) {
         .map(|(kind, strategy)| row(*kind, strategy))
         .collect();
     console.table(&headings, &[1, 2, 3, 4, 5, 6, 7, 8, 9], rows);
+
     if report.scenario == Scenario::Slowdown.to_string() {
         after_change(console, report);
     }
@@ -175,6 +180,7 @@ fn show(console: &Console, report: &SimReport, explain: bool) {
             );
         }
     }
+
     console.verdict(&report.violations());
     console.note(&format!(
         "Trace hash {}. To reproduce: mesh30k-bench sim --agents {} --waves {} --seed {} \
@@ -195,6 +201,7 @@ fn row(kind: StrategyKind, strategy: &StrategyReport) -> Vec<String> {
     } = strategy.counts;
     let or_dash =
         |us: Option<i64>| us.map_or_else(|| "-".to_owned(), |us| millis(us.unsigned_abs()));
+
     vec![
         kind.name().to_owned(),
         share(within_2ms, enrolled),
@@ -247,6 +254,7 @@ fn causes(console: &Console, report: &SimReport) {
     if all.is_empty() {
         return;
     }
+
     console.heading("Releases outside ±10 ms, by cause");
     let headings: Vec<&str> = std::iter::once("cause")
         .chain(strategies.iter().map(|(kind, _)| kind.name()))
@@ -267,6 +275,7 @@ fn miss_row(miss: &Miss) -> Vec<String> {
         let sign = if us < 0 { "-" } else { "+" };
         format!("{sign}{}", millis(us.unsigned_abs()))
     };
+
     vec![
         miss.wave.to_string(),
         miss.agent.to_string(),

@@ -65,6 +65,7 @@ fn classes_in_turn(counts: [u32; 6]) -> Vec<AgentClass> {
     let total: u32 = counts.iter().sum();
     let mut given = [0_u32; 6];
     let mut classes = Vec::with_capacity(total as usize);
+
     for place in 1..=u64::from(total) {
         // Pick the class that is furthest below its proportional share so far.
         let behind = |(count, given): (&u32, &u32)| {
@@ -78,6 +79,7 @@ fn classes_in_turn(counts: [u32; 6]) -> Vec<AgentClass> {
             .enumerate()
             .max_by_key(|(class, behind)| (*behind, -(*class as i64)));
         let Some((class, _)) = next else { break };
+
         if let (Some(given), Some(named)) = (given.get_mut(class), AgentClass::ALL.get(class)) {
             *given += 1;
             classes.push(*named);

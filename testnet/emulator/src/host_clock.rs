@@ -37,6 +37,7 @@ impl HostClockModel {
         } else {
             (1_000.0, 20_000.0)
         };
+
         let dice = unit(noise(seed, agent, 0x4057, 1));
         if personal && dice < MISSING_SHARE {
             return Self { says: None };
@@ -47,6 +48,7 @@ impl HostClockModel {
                 says: Some((round_us(wrong_us), WIRELESS_BOUND_US)),
             };
         }
+
         let rtt_us = low_us + (high_us - low_us) * unit(noise(seed, agent, 0x4057, 2));
         // The path to the time server differs from the path to the cluster lead, so it has its own
         // asymmetry.

@@ -109,6 +109,7 @@ impl Replay {
             let samples = numbers(SEATTLE.0, line, &fields)?;
             series.extend(DelaySeries::deduplicated(ReplaySource::Seattle, samples));
         }
+
         for (line, _, fields) in rows(PLANETLAB)? {
             let rtt_us = numbers(PLANETLAB.0, line, &fields)?;
             series.push(DelaySeries {
@@ -116,6 +117,7 @@ impl Replay {
                 rtt_us: rtt_us.into(),
             });
         }
+
         for (line, id, fields) in rows(CITIES)? {
             let &[mean, low, high, ..] = numbers(CITIES.0, line, &fields)?.as_slice() else {
                 return Err(ReplayError::Field {
@@ -130,6 +132,7 @@ impl Replay {
                 rtt_us,
             });
         }
+
         for (line, id, fields) in rows(AWS)? {
             let &[median, ninetieth, ..] = numbers(AWS.0, line, &fields)?.as_slice() else {
                 return Err(ReplayError::Field {
@@ -144,6 +147,7 @@ impl Replay {
                 rtt_us,
             });
         }
+
         Ok(series)
     }
 
@@ -164,6 +168,7 @@ impl Replay {
                 .filter(|(_, s)| fits(s))
                 .map(|(index, _)| index)
                 .collect();
+
             if list.is_empty() {
                 return Err(ReplayError::NoSeries(class));
             }
@@ -252,6 +257,7 @@ fn rows((file, bytes): (&'static str, &'static [u8])) -> Result<Vec<Row>, Replay
     GzDecoder::new(bytes)
         .read_to_string(&mut text)
         .map_err(|source| ReplayError::Gzip { file, source })?;
+
     let parse = |(index, line): (usize, &str)| {
         let mut fields = line.split(',');
         let id = fields.next()?.to_owned();

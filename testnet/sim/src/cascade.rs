@@ -153,11 +153,13 @@ impl CascadeRecorder {
                 .get(agent as usize)
                 .copied()
                 .unwrap_or_default();
+
             let up_us = |from| flight.way_up_us.get(&from).copied();
             let round_trip_us = || Some(stop.heard_us? + up_us(cluster)? + up_us(sector)?);
             self.delivery_us.push(stop.received_us.unwrap_or(NEVER));
             self.round_trip_us.push(round_trip_us().unwrap_or(NEVER));
         }
+
         let (folded_us, released) = flight.folded.unwrap_or((NEVER, 0));
         self.folded_us.push(folded_us);
         self.folded_released += u64::from(released);

@@ -28,6 +28,7 @@ impl Churn {
         if let Some(churn) = TRACE.get() {
             return Ok(churn);
         }
+
         let mut nodes: std::collections::BTreeMap<u32, Vec<(u32, u32)>> =
             std::collections::BTreeMap::new();
         for (line, row) in rows(CHURN)? {
@@ -37,6 +38,7 @@ impl Churn {
             let to: u32 = number(2)?;
             nodes.entry(node).or_default().push((from, to.min(TRACE_H)));
         }
+
         let mut nodes: Vec<_> = nodes.into_values().collect();
         for sessions in &mut nodes {
             sessions.sort_unstable();
@@ -51,12 +53,14 @@ impl Churn {
         let first_h =
             (Draws::new(seed, 0).bits(Label::Churn, u64::MAX) % u64::from(LATEST_START_H)) as u32;
         let last_h = first_h + (span_us / HOUR_US) as u32 + 1;
+
         // The trace has hourly resolution, so place each change at a random time in the hour before
         // it was observed.
         let within = |hour: u32| {
             let minutes = draws.unit(Label::Churn, u64::from(hour));
             (i64::from(hour) - i64::from(first_h) - 1) * HOUR_US + (minutes * HOUR_US as f64) as i64
         };
+
         for attempt in 0..64 {
             let pick = (draws.bits(Label::Churn, 1 << 32 | attempt)
                 % self.nodes.len().max(1) as u64) as usize;
@@ -79,10 +83,12 @@ impl Churn {
                 })
                 .filter(|(begins, ends)| *begins < span_us && *ends > 0)
                 .collect();
+
             if !sessions.is_empty() {
                 return sessions;
             }
         }
+
         vec![(i64::MIN, i64::MAX)]
     }
 }

@@ -76,6 +76,7 @@ fn read(path: &Path) -> Result<Vec<DelaySeries>, DelayFileError> {
     let text = text_of(path)?;
     let table = Table { path, text: &text };
     let heading = text.lines().next().unwrap_or_default();
+
     let series = match heading.split(',').take(4).collect::<Vec<_>>().as_slice() {
         ["slice", "src", "d0", ..] => table.seattle()?,
         ["src", "dst", "km", "avg_ms"] => table.cities()?,
@@ -88,6 +89,7 @@ fn read(path: &Path) -> Result<Vec<DelaySeries>, DelayFileError> {
             });
         }
     };
+
     if series.is_empty() {
         Err(DelayFileError::Empty {
             path: path.to_owned(),
@@ -103,6 +105,7 @@ fn text_of(path: &Path) -> Result<String, DelayFileError> {
         source,
     };
     let bytes = std::fs::read(path).map_err(refuse)?;
+
     let mut text = String::new();
     let read = if bytes.starts_with(&GZIP_MAGIC) {
         GzDecoder::new(bytes.as_slice())
@@ -114,12 +117,14 @@ fn text_of(path: &Path) -> Result<String, DelayFileError> {
             .take(MAX_BYTES + 1)
             .read_to_string(&mut text)
     };
+
     let length = read.map_err(refuse)? as u64;
     if length > MAX_BYTES {
         return Err(DelayFileError::TooLarge {
             path: path.to_owned(),
         });
     }
+
     // Strip the byte order mark that Windows tools add.
     Ok(text
         .strip_prefix('\u{feff}')
@@ -149,6 +154,7 @@ impl Table<'_> {
                 }
             }
         }
+
         let series = |samples| DelaySeries::deduplicated(ReplaySource::Seattle, samples);
         Ok(pairs.into_values().filter_map(series).collect())
     }
@@ -205,6 +211,7 @@ impl Table<'_> {
             let mut fields = text.split(',');
             let id = fields.next().unwrap_or_default();
             let stats = self.numbers(line, fields.skip(1))?;
+
             match (first, stats.as_slice()) {
                 ("avg_ms", [mean, low, high, ..]) => {
                     let rtt_us = generate_from_mean(line as u64, *mean, *low, *high).into();

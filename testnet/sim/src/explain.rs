@@ -125,6 +125,7 @@ pub(crate) struct MissContext {
 /// Determines the cause of a miss.
 pub(crate) fn cause_of(slot: &Slot, around: &MissContext) -> Cause {
     let late = |at: i64| at - around.target_us > OMEGA_US;
+
     match slot.released_us {
         None if around.gone => Cause::Gone,
         None if around.dead => Cause::Dead,

@@ -52,11 +52,13 @@ pub(crate) fn run(config: &SimConfig) -> Result<StrategyReport, SimError> {
         None
     };
     let span_us = plans.last().map_or(0, |plan| plan.target_us - START_US);
+
     let mut gathered = RunStats {
         per_wave: vec![Counts::default(); plans.len()],
         ..RunStats::default()
     };
     let mut hasher = blake3::Hasher::new();
+
     for agent in 0..config.agents {
         let link = layout.link(agent);
         let lead = layout.lead_of(agent);
@@ -70,6 +72,7 @@ pub(crate) fn run(config: &SimConfig) -> Result<StrategyReport, SimError> {
             Some(churn) => churn.sessions_us(config.seed, agent, span_us),
             None => vec![(i64::MIN, i64::MAX)],
         };
+
         let mut thrown = Thrown {
             agent_env: environment.agent_env(START_US, &spec),
             class: link.class,
@@ -81,11 +84,13 @@ pub(crate) fn run(config: &SimConfig) -> Result<StrategyReport, SimError> {
             stall_share: (lead_stall::SHARE * config.fault_factor).min(0.9),
             rtt_us: UNKNOWN_RTT_US,
         };
+
         for (index, plan) in plans.iter().enumerate() {
             let at_us = plan.target_us - AHEAD_US - START_US;
             if !rostered_at(&sessions, at_us) {
                 continue;
             }
+
             let here = sessions
                 .iter()
                 .any(|(from, to)| *from <= at_us && at_us < *to);
@@ -95,6 +100,7 @@ pub(crate) fn run(config: &SimConfig) -> Result<StrategyReport, SimError> {
                 None
             };
             let error_us = outcome.map(|outcome| outcome.done_us);
+
             if let Some((sent_us, heard_us, back_us)) =
                 outcome.and_then(|o| Some((o.sent_us, o.heard_us?, o.back_us)))
             {
@@ -103,6 +109,7 @@ pub(crate) fn run(config: &SimConfig) -> Result<StrategyReport, SimError> {
                     .grades
                     .add(sent_us, (heard_us - back_us).max(sent_us), heard_us);
             }
+
             let armed_by_target = error_us.is_some_and(|e| e <= 0);
             let result = SlotResult {
                 class: link.class,
@@ -116,6 +123,7 @@ pub(crate) fn run(config: &SimConfig) -> Result<StrategyReport, SimError> {
             let dead = thrown.agent_env.is_dead(plan.target_us);
             gathered.alive += u64::from(here && !dead);
             hasher.update(&error_us.unwrap_or(i64::MAX).to_le_bytes());
+
             if error_us.is_none_or(|e| e.abs() > OMEGA_US) {
                 let silent = if here { Cause::Dead } else { Cause::Gone };
                 let cause = if error_us.is_some() {
@@ -139,6 +147,7 @@ pub(crate) fn run(config: &SimConfig) -> Result<StrategyReport, SimError> {
             }
         }
     }
+
     let report = gathered.report(StrategyKind::FirstDraft.usual_p());
     let mesh_s = span_us / 1_000_000;
     Ok(StrategyReport {
@@ -186,9 +195,11 @@ impl Thrown {
             let tree_us: f64 = self.ways.iter().map(|(down, _)| down.floor_us()).sum();
             self.rtt_us = out_us + back_us + (2.0 * tree_us) as i64;
         }
+
         let ahead_us =
             self.rtt_us as f64 / 2.0 + base_us(self.class) * kappa(weight_milli, 0) + BUFFER_US;
         let root_us = target_us - ahead_us as i64;
+
         let at_lead_us = self
             .ways
             .iter_mut()
@@ -200,6 +211,7 @@ impl Thrown {
             + self
                 .agent_env
                 .work_us(received_us, kappa(weight_milli, 0))?;
+
         let answered_us = self
             .agent_env
             .return_us(done_us)
@@ -210,6 +222,7 @@ impl Thrown {
                 .rev()
                 .fold(at_us, |at, (_, up)| up.arrival_us(at))
         });
+
         Some(Outcome {
             sent_us: root_us - target_us,
             done_us: done_us - target_us,

@@ -71,6 +71,7 @@ pub fn run_freeze(config: &FreezeConfig) -> Result<FreezeReport, SimError> {
             limit: MAX_AGENTS,
         });
     }
+
     let overlay = Overlay::new(config);
     let delivered = overlay.flood(config, &WideArea::embedded()?);
     let honest = (0..)
@@ -78,6 +79,7 @@ pub fn run_freeze(config: &FreezeConfig) -> Result<FreezeReport, SimError> {
         .filter(|(node, _)| !overlay.withholding.contains(node));
     let mut times_us: Vec<i64> = honest.map(|(_, at_us)| at_us).collect();
     times_us.sort_unstable();
+
     let percentile = |percent: usize| {
         times_us
             .get(times_us.len() * percent / 100)
@@ -109,6 +111,7 @@ impl Overlay {
         } else {
             0
         });
+
         let peers = vec![Vec::new(); (hubs + VALIDATORS + config.nodes) as usize];
         let mut overlay = Self {
             peers,
@@ -116,6 +119,7 @@ impl Overlay {
             withholding: withholding.collect(),
         };
         overlay.graft_backbone(config.seed);
+
         for index in 0..config.nodes {
             let node = overlay.backbone() + index;
             let own = index / SECTOR_NODES * HUBS_OF_SECTOR;
@@ -125,6 +129,7 @@ impl Overlay {
                 hubs - HUBS_OF_SECTOR,
             );
             let outside = (own + HUBS_OF_SECTOR + other) % hubs;
+
             // The first two nodes of a cluster are its lead and its deputy.
             let leads = (node - index % CLUSTER_NODES..node).take(2);
             for peer in (own..own + HUBS_OF_SECTOR).chain([outside]).chain(leads) {
@@ -159,6 +164,7 @@ impl Overlay {
                 connected[other as usize].insert(hub);
             }
         }
+
         for (node, candidates) in (0_u32..).zip(connected) {
             for other in shuffled(candidates, Draws::new(seed, node.into())) {
                 let own = &self.peers[node as usize];
@@ -178,16 +184,19 @@ impl Overlay {
     fn flood(&self, config: &FreezeConfig, paths: &WideArea) -> Vec<i64> {
         let origin = self.backbone()
             + Draws::new(config.seed, u64::MAX).below(Label::Overlay, 0, config.nodes);
+
         let mut delivered = vec![i64::MAX; self.peers.len()];
         let mut queue = EventQueue::new();
         delivered[origin as usize] = VERIFY_US;
         queue.push(VERIFY_US, origin);
+
         while let Some((at_us, node)) = queue.pop(i64::MAX) {
             let is_ordinary = node >= self.backbone();
             let is_silent = is_ordinary && node != origin && !config.ordinary_nodes_forward;
             if at_us > delivered[node as usize] || is_silent || self.withholding.contains(&node) {
                 continue;
             }
+
             let send_us = if is_ordinary {
                 ORDINARY_SEND_US
             } else {
@@ -197,6 +206,7 @@ impl Overlay {
                 self.peers[node as usize].iter().copied(),
                 Draws::new(config.seed, node.into()),
             );
+
             for (position, peer) in (1_i64..).zip(peers) {
                 let sent_us = at_us + position * send_us;
                 let verified_us =

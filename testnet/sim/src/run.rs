@@ -23,12 +23,14 @@ pub fn run_with(
     progress: &(dyn Fn(StrategyKind, u32) + Sync),
 ) -> Result<SimReport, SimError> {
     config.check()?;
+
     // Schedule the slowest strategy first, so that the threads finish at about the same time.
     let mut waiting = config.strategies.clone();
     waiting.sort_unstable();
     waiting.dedup();
     let waiting = Mutex::new(waiting);
     let done = Mutex::new(BTreeMap::new());
+
     std::thread::scope(|scope| {
         for _ in 0..config.threads.clamp(1, StrategyKind::ALL.len()) {
             scope.spawn(|| {
@@ -41,6 +43,7 @@ pub fn run_with(
             });
         }
     });
+
     let results = done.into_inner();
     let mut strategies = BTreeMap::new();
     let mut trace = blake3::Hasher::new();
@@ -49,6 +52,7 @@ pub fn run_with(
         trace.update(report.trace_hash.as_bytes());
         strategies.insert(kind, report);
     }
+
     let missing = config
         .strategies
         .iter()
@@ -56,6 +60,7 @@ pub fn run_with(
     if let Some(kind) = missing {
         return Err(SimError::Lost(*kind));
     }
+
     Ok(SimReport {
         scenario: config.scenario.to_string(),
         seed: config.seed,

@@ -28,6 +28,7 @@ pub(crate) fn waves(config: &SimConfig, start_us: i64) -> Result<Vec<WavePlan>, 
     } else {
         &[]
     };
+
     let offset = draws.bits(Label::Schedule, u64::MAX) as usize;
     let mut target_us = start_us + config.warm_up_us + AHEAD_US;
     let mut waves = Vec::new();
@@ -39,6 +40,7 @@ pub(crate) fn waves(config: &SimConfig, start_us: i64) -> Result<Vec<WavePlan>, 
             0 => (draws.exponential(Label::Schedule, turn, 1.0), 0),
             len => trace[(offset % len + index as usize) % len],
         };
+
         // Keep events at least 1 ms apart, because an event id is derived from its millisecond.
         let least_us = if config.at_once {
             CASCADE_GAP_US
@@ -46,6 +48,7 @@ pub(crate) fn waves(config: &SimConfig, start_us: i64) -> Result<Vec<WavePlan>, 
             1_000
         };
         target_us += least_us + (share * config.interval_us as f64) as i64;
+
         let effects =
             config.effects_every > 0 && index % config.effects_every == config.effects_every - 1;
         waves.push(WavePlan {
@@ -64,12 +67,14 @@ fn arrivals() -> Result<&'static [(f64, u32)], SimError> {
     if let Some(trace) = TRACE.get() {
         return Ok(trace);
     }
+
     let mut gaps = Vec::new();
     for (line, row) in rows(ARRIVALS)? {
         let gap_ms: f64 = field(ARRIVALS.0, line, &row, 0)?;
         let tokens: u32 = field(ARRIVALS.0, line, &row, 1)?;
         gaps.push((gap_ms, tokens.min(1_000)));
     }
+
     let mean_ms = gaps.iter().map(|(gap, _)| gap).sum::<f64>() / gaps.len().max(1) as f64;
     let trace = gaps
         .into_iter()

@@ -42,6 +42,7 @@ impl Counts {
     pub(crate) fn add(&mut self, slot: &SlotResult) {
         let within = |omega: i64| u64::from(slot.error_us.is_some_and(|e| e.abs() <= omega));
         self.enrolled += 1;
+
         let fields = [
             &mut self.within_2ms,
             &mut self.within_5ms,
@@ -52,6 +53,7 @@ impl Counts {
         for (count, omega) in fields.into_iter().zip(WINDOWS_US) {
             *count += within(omega);
         }
+
         self.released += u64::from(slot.error_us.is_some());
         self.armed_by_t += u64::from(slot.armed_by_target);
         self.promised += u64::from(slot.promise_kept.is_some());

@@ -113,6 +113,7 @@ pub fn failures(cascades: &[Cascade]) -> Vec<String> {
         failures.push("no agents were enrolled".to_owned());
         return failures;
     }
+
     let ppm = |tally: &Tally| {
         u128::from(tally.within(10)) * 1_000_000 / u128::from(tally.enrolled.max(1))
     };
@@ -144,6 +145,7 @@ pub fn run(stage: &DemoContext<'_>, done: &mut Vec<Cascade>) -> Result<()> {
     let mut witness = Witness::per_cpu(
         &std::env::current_exe().context("cannot locate the current executable")?,
     )?;
+
     stage.details.text(
         "Each event (a cascade) asks all emulated agents, except the human class, to act at the \
          same time T. The agents get ready early and wait until T on their own clocks. The table \
@@ -161,6 +163,7 @@ pub fn run(stage: &DemoContext<'_>, done: &mut Vec<Cascade>) -> Result<()> {
         ]
         .map(str::to_owned),
     ));
+
     for _ in 0..ROUNDS {
         loop {
             stage.stop.check()?;
@@ -172,6 +175,7 @@ pub fn run(stage: &DemoContext<'_>, done: &mut Vec<Cascade>) -> Result<()> {
             }
         }
     }
+
     if stalls::too_many(done) {
         stage.console.text(
             "The timing check is inconclusive, because this machine stalled too often. Run the \
@@ -232,12 +236,14 @@ fn one(
     } else {
         0
     };
+
     let report = events::wait(stage.operator.client(), &started, SUMMARY_TIMEOUT)?;
     let rows = truth(stage, started.id, report.selected)?;
     let score = Score::of(report.selected, report.conflict, by_class, &rows);
     let lead_us = started.at_us.saturating_sub(started.plan.now_us);
     let mut cascade = Cascade::new(score, report.conflict, report.transit, lead_us);
     cascade.void = stalls::is_void(&cascade, late_us);
+
     show_line(stage, &cascade);
     if cascade.void {
         let late = millis(late_us.unsigned_abs());
@@ -287,6 +293,7 @@ fn show_classes(stage: &DemoContext<'_>, score: &Score) {
         .map(|(class, tally)| class_row(class_name(*class), tally))
         .collect();
     rows.push(class_row("all", &score.total));
+
     console.heading(&format!(
         "Results of {ROUNDS} cascades by class of emulated agent"
     ));
@@ -302,6 +309,7 @@ fn show_classes(stage: &DemoContext<'_>, score: &Score) {
         &[1, 2, 3, 4, 5],
         rows,
     );
+
     console.line("");
     for line in histogram(&score.total.errors_us, score.total.missing()) {
         console.line(&format!("  {line}"));

@@ -47,6 +47,7 @@ pub fn run(stage: &DemoContext<'_>, fleet: &Fleet) -> Result<Closing> {
             })
             .collect(),
     };
+
     let rows =
         statuses
             .iter()
@@ -75,6 +76,7 @@ pub fn run(stage: &DemoContext<'_>, fleet: &Fleet) -> Result<Closing> {
     stage
         .details
         .table(&headings, &[3, 4, 5, 6], rows.collect());
+
     stage.console.text(&format!(
         "The ledger has {} final blocks. The largest node needed {} of memory.",
         grouped(closing.final_height),

@@ -81,6 +81,7 @@ pub fn run(stage: &DemoContext<'_>, ready: &Ready) -> Result<Forming> {
         clusters: clusters().count(),
         replay: said.unwrap_or(REPLAY).to_owned(),
     };
+
     let console = &stage.details;
     let leader = forming
         .leader
@@ -92,6 +93,7 @@ pub fn run(stage: &DemoContext<'_>, ready: &Ready) -> Result<Forming> {
         stage.layout.size.validators,
         count(forming.clusters, "cluster")
     ));
+
     let rows = ready.tree.sectors.iter().map(row).collect();
     console.table(
         &[

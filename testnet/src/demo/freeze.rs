@@ -70,6 +70,7 @@ pub fn run(stage: &DemoContext<'_>) -> Result<FreezeDrill> {
         agents,
         ..FreezeDrill::default()
     };
+
     let until = TimeMs(wall_ms().saturating_add(LASTS_MS));
     let freeze = Freeze {
         scope: Scope::Global,
@@ -77,6 +78,7 @@ pub fn run(stage: &DemoContext<'_>) -> Result<FreezeDrill> {
         until,
     };
     let (signed_us, frozen) = send(&stage.operator, Operation::Freeze(freeze))?;
+
     for _ in 0..MAX_POLLS {
         let rows = pauses(stage, frozen)?;
         drill.paused = rows.iter().map(|row| row.paused).sum();
@@ -92,11 +94,13 @@ pub fn run(stage: &DemoContext<'_>) -> Result<FreezeDrill> {
         stage.stop.pause(PACE)?;
     }
     stage.operator.wait_final(frozen, FINAL_TIMEOUT)?;
+
     let thaw = Thaw {
         scope: Scope::Global,
         reason: "demo freeze finished".into(),
     };
     let (signed_us, thawed) = send(&stage.operator, Operation::Thaw(thaw))?;
+
     for _ in 0..MAX_POLLS {
         let rows = pauses(stage, thawed)?;
         drill.resumed = rows
@@ -110,6 +114,7 @@ pub fn run(stage: &DemoContext<'_>) -> Result<FreezeDrill> {
         stage.stop.pause(PACE)?;
     }
     stage.operator.wait_final(thawed, FINAL_TIMEOUT)?;
+
     show(stage, &drill);
     Ok(drill)
 }
@@ -148,6 +153,7 @@ fn show(stage: &DemoContext<'_>, drill: &FreezeDrill) {
             |ms| millis(ms.saturating_mul(1_000)),
         )
     };
+
     stage.console.text(&format!(
         "The operator sent a freeze (emergency stop) to the whole mesh: {} of {} agents paused. \
          Time from signing to the last pause: {}.",

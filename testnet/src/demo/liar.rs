@@ -60,6 +60,7 @@ pub(super) fn catch(stage: &DemoContext<'_>, requester: &Requester<'_>) -> Resul
     let Some((host, host_api)) = choose(stage, &node.tasks()?)? else {
         return Ok(None);
     };
+
     let query = AgentParams {
         node: Some(host),
         limit: Some(1),
@@ -70,6 +71,7 @@ pub(super) fn catch(stage: &DemoContext<'_>, requester: &Requester<'_>) -> Resul
         .first()
         .with_context(|| format!("node {host} has no agents"))?
         .agent;
+
     let inject = |fault: Option<Fault>| {
         host_api.call(routes::INJECT_CONFLICT.with(&Injection::Fault {
             agents: vec![agent],
@@ -80,11 +82,14 @@ pub(super) fn catch(stage: &DemoContext<'_>, requester: &Requester<'_>) -> Resul
         node.account(&stage.bob.account())
             .map(|row| row.balance_uftns.0)
     };
+
+    // The fault is removed before any error of the run is returned.
     let before_uftns = balance()?;
     inject(Some(Fault::WrongOutput))?;
     let checked = run_until_checked(stage, requester, host);
     inject(None)?;
     let TaskStatus { id, state, .. } = checked?;
+
     // The task has no other host to fall back on.
     if !state.has_ended() {
         node.cancel_task(&id)?;
@@ -96,6 +101,7 @@ pub(super) fn catch(stage: &DemoContext<'_>, requester: &Requester<'_>) -> Resul
         is_caught,
         paid_uftns: before_uftns.saturating_sub(balance()?),
     };
+
     if liar.failures().is_empty() {
         show(stage, &liar);
     }

@@ -82,6 +82,7 @@ impl<'a> DemoContext<'a> {
                 layout.unlock(name)?,
             )?)
         };
+
         // Connect each wallet to a different node, as real users would.
         let operator = wallet(OPERATOR, 0)?;
         let alice = wallet("alice", 1)?;

@@ -17,6 +17,7 @@ pub(super) fn show(stage: &DemoContext<'_>) -> Result<()> {
             .map(|report| count(&report.predictions))
             .sum::<u64>()
     };
+
     let measured = sum(|counts| counts.measured);
     stage.details.text(&format!(
         "Predicted within 50 ms: {} of message arrival times, and {} of work durations. The demo \

@@ -143,6 +143,7 @@ impl Subscriber {
         let path = action_log
             .to_str()
             .context("the testnet's directory is not UTF-8")?;
+
         let arguments = [
             "--api",
             api.as_str(),
@@ -156,6 +157,7 @@ impl Subscriber {
             SCRIPT,
             path,
         ];
+
         let program = std::env::current_exe().context("cannot locate the current executable")?;
         let output = layout.dir.join(format!("{name}.log"));
         let runner = NodeProcess::start(&name, &program, &arguments.map(str::to_owned), &output)?;
@@ -176,12 +178,14 @@ pub fn run(stage: &DemoContext<'_>) -> Result<ProgramRun> {
     let mut subscribers = hosts
         .map(|node| Subscriber::start(stage.layout, node))
         .collect::<Result<Vec<_>>>()?;
+
     stage.console.text(&format!(
         "`mesh30k agent attach --on-event` subscribes a program on {}. At the chosen instant T, it \
          writes the time to its own log.",
         count(subscribers.len(), "node")
     ));
     let result = send_events(stage, &mut subscribers);
+
     // SIGTERM detaches an agent, so that the user's own events do not select it.
     thread::scope(|scope| {
         for subscriber in &mut subscribers {
@@ -201,6 +205,7 @@ fn send_events(stage: &DemoContext<'_>, subscribers: &mut [Subscriber]) -> Resul
         ..EventRequest::cascade(Strategy::Hold)
     };
     wait_subscribed(stage, subscribers, &request)?;
+
     let mut run = ProgramRun::default();
     for lead_us in LEADS_US {
         stage.stop.check()?;
@@ -209,6 +214,7 @@ fn send_events(stage: &DemoContext<'_>, subscribers: &mut [Subscriber]) -> Resul
             if_near: IfTooSoon::Best,
         };
         let comparisons = compare(stage, subscribers, &request)?;
+
         let headings = [
             "program",
             "report",
@@ -221,12 +227,14 @@ fn send_events(stage: &DemoContext<'_>, subscribers: &mut [Subscriber]) -> Resul
             &[2, 3, 4],
             comparisons.iter().map(Comparison::row).collect(),
         );
+
         let is_complete = comparisons.iter().all(Comparison::has_succeeded);
         run.events.push(comparisons);
         if is_complete {
             break;
         }
     }
+
     stage
         .details
         .note("The logged time includes the startup of `sh` and `date`.");
@@ -269,6 +277,7 @@ fn compare(
     let report = events::wait(client, &started, SUMMARY_TIMEOUT)?;
     let rows = events::agents(client, started.id)?.context("the event's report lists no agents")?;
     let tolerance_us = ON_TIME_US + report.clock_bound_us.map_or(0, i64::from);
+
     let mut comparisons = Vec::new();
     for Subscriber {
         runner,
@@ -280,6 +289,7 @@ fn compare(
         let attached = host.call(routes::AGENT.at(&name.parse()?))?;
         let reported = rows.iter().find(|row| row.agent == attached.agent).cloned();
         let reported = reported.with_context(|| format!("the event's report leaves out {name}"))?;
+
         let log = fs::read_to_string(action_log)
             .with_context(|| format!("cannot read {}", action_log.display()))?;
         // Mesh time is this machine's wall clock.

@@ -41,6 +41,7 @@ pub fn failures(cascades: &[Cascade], is_ci: bool) -> Vec<String> {
              cascades"
         )];
     }
+
     let mut hits = 0;
     let mut enrolled = 0;
     for cascade in cascades {
@@ -52,6 +53,7 @@ pub fn failures(cascades: &[Cascade], is_ci: bool) -> Vec<String> {
         hits += cascade.within_10ms + excused.copied().unwrap_or(0);
         enrolled += cascade.enrolled;
     }
+
     if meets_target(hits, enrolled) {
         return Vec::new();
     }

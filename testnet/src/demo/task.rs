@@ -71,9 +71,11 @@ impl TaskRun {
 pub fn run(stage: &DemoContext<'_>) -> Result<TaskRun> {
     let csv = grid_task::input()?;
     grid_task::save(&stage.layout.dir, &csv)?;
+
     bonds::bond_hosts(stage.layout)?;
     let requester = Requester::open(stage.layout)?;
     let liar = liar::catch(stage, &requester)?;
+
     let map_arguments = grid_task::map_arguments(stage.layout.size.nodes);
     let (status, partial) = requester.run(&format!(
         "{MODULE_FILE} {TIMEOUT} --input {INPUT_FILE} {map_arguments}"
@@ -84,6 +86,7 @@ pub fn run(stage: &DemoContext<'_>) -> Result<TaskRun> {
         "{MODULE_FILE} {TIMEOUT} --input {PARTIAL_FILE} {MERGE_ARGUMENTS}"
     ))?;
     let totals = grid_task::parse_output(&merged)?;
+
     let runs: Vec<_> = requester
         .client
         .task_parts(&status.id)?
@@ -96,6 +99,7 @@ pub fn run(stage: &DemoContext<'_>) -> Result<TaskRun> {
         receipts_verified +=
             u64::from(receipt.id() == payment && receipt.verify(&stage.layout.genesis).is_ok());
     }
+
     let run = TaskRun {
         parts: status.parts.into(),
         paid_parts: status.bill.paid_parts.into(),
@@ -119,6 +123,7 @@ fn show(stage: &DemoContext<'_>, run: &TaskRun, totals: &GridTotals, bill: &Bill
         run.parts,
         count(run.hosts.len(), "node")
     ));
+
     let command = grid_task::command("mesh30k", Path::new(""), stage.layout.size.nodes);
     for line in &command {
         stage.details.line(&format!("    {line}"));
@@ -133,6 +138,7 @@ fn show(stage: &DemoContext<'_>, run: &TaskRun, totals: &GridTotals, bill: &Bill
     stage
         .details
         .table(&["grid", "hours", "wind, TWh"], &[1, 2], rows.collect());
+
     console.text(&format!(
         "The result {} an independent computation. Bob paid {} for {} parts, after his node had \
          run {} of them again.",

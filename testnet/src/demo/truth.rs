@@ -81,6 +81,7 @@ impl Score {
                 *known = row;
             }
         }
+
         let tally = |enrolled| Tally {
             enrolled,
             errors_us: Vec::new(),
@@ -93,6 +94,7 @@ impl Score {
             .iter()
             .map(|(class, count)| (*class, tally(*count)))
             .collect();
+
         for row in first.into_values() {
             score.total.errors_us.push(row.error_us);
             score
@@ -111,6 +113,7 @@ impl Score {
                 *score.causes.entry(cause).or_default() += 1;
             }
         }
+
         let missing = score.total.missing();
         let contradicted = conflicts.min(missing);
         for (cause, count) in [

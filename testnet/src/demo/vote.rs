@@ -98,6 +98,7 @@ pub fn open(stage: &DemoContext<'_>, times: Option<VotingTimes>) -> Result<OpenV
         .map_or(0, |row| row.value);
     let to_ppm = from_ppm / 2;
     let premium_before = premium(stage)?;
+
     let mut changes = vec![ParameterChange {
         parameter,
         value: to_ppm,
@@ -116,6 +117,7 @@ pub fn open(stage: &DemoContext<'_>, times: Option<VotingTimes>) -> Result<OpenV
             value: timelock_ms,
         });
     }
+
     let propose = Propose::new(
         "halve the premium on task prices",
         ProposalKind::Parameter(changes),
@@ -131,6 +133,7 @@ pub fn open(stage: &DemoContext<'_>, times: Option<VotingTimes>) -> Result<OpenV
         )
     })?;
     let proposal = ProposalId(created);
+
     for voter in [&stage.alice, &stage.bob, &stage.operator] {
         stage.stop.check()?;
         voter.execute(
@@ -161,6 +164,7 @@ pub fn close(stage: &DemoContext<'_>, vote: &OpenVote) -> Result<VoteRun> {
         status: row.status.to_string(),
         behaviour_changed: premium_after < vote.premium_before,
     };
+
     let console = stage.console;
     console.text(&format!(
         "Alice proposed changing {} from {} to {}, which halves the premium (a surcharge on task \
@@ -177,6 +181,7 @@ pub fn close(stage: &DemoContext<'_>, vote: &OpenVote) -> Result<VoteRun> {
         percent(run.yes_uftns, run.total_uftns),
         vote.premium_before
     ));
+
     if let Some(VotingTimes {
         voting_ms,
         timelock_ms,

@@ -66,6 +66,7 @@ fn point(
             kept: counts.kept,
         })
     };
+
     let runs: Vec<CalibrationRun> = bench.seeds().into_iter().filter_map(run).collect();
     let shares = runs
         .iter()

@@ -143,6 +143,7 @@ impl ArrivalBench {
                 cases.push(case);
             }
         };
+
         for seed in self.seeds() {
             for scenario in self.scenarios.iter().copied() {
                 // Schedule the slowest first, so that the threads finish at about the same time.
@@ -156,6 +157,7 @@ impl ArrivalBench {
                     });
                 }
             }
+
             for scenario in self.calibrated() {
                 for p in &self.calibration {
                     add(self.calibration_case(scenario, seed, *p));
@@ -165,6 +167,7 @@ impl ArrivalBench {
                 add(Case::Cascades { seed });
             }
         }
+
         cases
     }
 
@@ -206,15 +209,18 @@ impl ArrivalBench {
              {scenarios}",
             self.base.agents, self.base.waves, self.runs, self.base.seed
         );
+
         if self.strategies != StrategyKind::ALL {
             command.push_str(&format!(" --strategies {strategies}"));
         }
+
         let calibration = names(self.calibration.iter().map(ToString::to_string).collect());
         match calibration.as_str() {
             "" => command.push_str(" --no-calibration"),
             "0.5,0.9,0.95,0.99,0.999" => {}
             other => command.push_str(&format!(" --calibration {other}")),
         }
+
         if !self.cascades {
             command.push_str(" --no-cascades");
         }

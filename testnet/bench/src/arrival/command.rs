@@ -52,6 +52,7 @@ impl ArrivalOptions {
             threads: self.threads.unwrap_or(cores),
             ..usual.base
         };
+
         let scenarios = if self.scenarios.is_empty() {
             usual.scenarios
         } else {
@@ -90,11 +91,13 @@ pub fn run(options: &ArrivalOptions) -> Result<()> {
         options.waves,
         options.runs
     ));
+
     let watch = Mutex::new(ProgressPrinter::new());
     let report = run_bench(&bench, &options.out, &|progress| {
         watch.lock().see(&console, progress);
     })?;
     watch.lock().bar.finish_and_clear();
+
     show(&console, &report);
     for path in write_all(&report, &options.out)? {
         console.note(&path.display().to_string());
@@ -172,6 +175,7 @@ impl ProgressPrinter {
                     }
                     None => String::new(),
                 };
+
                 let line = format!(
                     "  run {} of {}, {case}{share}{}",
                     self.over,

@@ -139,6 +139,7 @@ fn precision(report: &ArrivalReport) -> Vec<Goal> {
             goal
         }
     };
+
     vec![
         share(report, mixed, "within ±10 ms", 0.998, |m| m.within_10ms),
         share(report, mixed, "within ±5 ms", 0.994, |m| m.within_5ms),
@@ -171,6 +172,7 @@ fn calibration(report: &ArrivalReport) -> Vec<Goal> {
                 .iter()
                 .find(is_it)
                 .and_then(|point| point.off_points());
+
             let what = format!("calibration error at p = {wanted}");
             let goal = Goal::new(
                 Some(scenario),
@@ -235,6 +237,7 @@ fn cascades(report: &ArrivalReport) -> Vec<Goal> {
             .measured()
             .aim()
     };
+
     vec![
         goal(
             "immediate cascade, delivery p95",

@@ -120,12 +120,14 @@ impl ArrivalReport {
         let out = folder
             .file_name()
             .map_or_else(|| "DIR".into(), |name| name.to_string_lossy());
+
         let mut rows = Vec::new();
         for scenario in bench.scenarios.iter().copied() {
             for kind in bench.strategies.iter().copied() {
                 rows.push(row(bench, results, scenario, kind)?);
             }
         }
+
         let mut report = Self {
             command: bench.command(&out),
             agents: bench.base.agents,
@@ -246,6 +248,7 @@ impl Medians {
                 .unwrap_or_default()
         };
         let or_worst = |us: Option<i64>| us.map_or(f64::INFINITY, |us| us as f64);
+
         let promised = reports.iter().any(|r| r.counts.promised > 0);
         Self {
             within_2ms: share_of(&|c| c.within_2ms),
@@ -280,6 +283,7 @@ impl CascadeRuns {
         if runs.is_empty() {
             return None;
         }
+
         let latency = |part: &dyn Fn(&CascadeReport) -> Latency| {
             let middle = |quantile: &dyn Fn(Latency) -> Option<i64>| {
                 let samples = runs
@@ -294,6 +298,7 @@ impl CascadeRuns {
                 p999_us: middle(&|l| l.p999_us),
             }
         };
+
         let delivery = latency(&|r| r.delivery);
         let round_trip = latency(&|r| r.round_trip);
         let folded = latency(&|r| r.folded);

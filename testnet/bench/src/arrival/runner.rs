@@ -48,6 +48,7 @@ pub fn run_bench(
     bench.check()?;
     // Fail now, and not after hours of simulation.
     fs::create_dir_all(folder).map_err(|source| file_error(folder, source))?;
+
     let cases = bench.cases();
     let events = cases
         .iter()
@@ -57,6 +58,7 @@ pub fn run_bench(
         events,
         runs: cases.len(),
     });
+
     let waiting = Mutex::new(cases.iter().rev().copied().collect::<Vec<Case>>());
     let done = Mutex::new((Results::default(), None));
     std::thread::scope(|scope| {
@@ -74,6 +76,7 @@ pub fn run_bench(
             });
         }
     });
+
     let (results, failed) = done.into_inner();
     match failed {
         Some(error) => Err(error),
@@ -92,6 +95,7 @@ fn one(
     let config = bench.config(case);
     let name = case.to_string();
     let lost = || BenchError::Lost(name.clone());
+
     match case {
         Case::Arrival { kind, .. } => {
             let mut all = run_with(&config, &|_, _| progress(Progress::Event(case)))?;

@@ -100,6 +100,7 @@ fn knowledge(report: &ArrivalReport) -> Table {
             .chain(shares)
             .collect()
     };
+
     table(
         "Within ±10 ms: the mesh's own measurement vs. ground truth, % of enrolled agents"
             .to_owned(),
@@ -124,6 +125,7 @@ fn classes(report: &ArrivalReport) -> Table {
         .flat_map(|row| &row.runs)
         .flat_map(|run| run.report.classes.keys())
         .collect();
+
     let row = |row: &Row| {
         let of_class = |class: &String| {
             let counts = row
@@ -141,6 +143,7 @@ fn classes(report: &ArrivalReport) -> Table {
             .chain(shares)
             .collect()
     };
+
     let headings = ["scenario", "strategy"]
         .into_iter()
         .chain(names.iter().map(|name| name.as_str()));
@@ -169,6 +172,7 @@ fn calibration(report: &ArrivalReport) -> Option<Table> {
             promised.to_string(),
         ]
     };
+
     let rows: Vec<Vec<String>> = report.calibration.iter().map(row).collect();
     if rows.is_empty() {
         return None;
@@ -195,6 +199,7 @@ fn cascades(report: &ArrivalReport) -> Option<Table> {
             quantiles.map(|us| us.map_or_else(|| "never".to_owned(), |us| millis(us as f64)));
         std::iter::once(what.to_owned()).chain(cells).collect()
     };
+
     Some(table(
         "Latency of immediate cascades without work".to_owned(),
         ["time from dispatch until", "p50", "p95", "p99", "p99.9"],
@@ -241,6 +246,7 @@ fn goals(goals: &[Goal]) -> Table {
             met.to_owned(),
         ]
     };
+
     let title = "Goals (hold_hedge, median of runs)".to_owned();
     table(
         title,
@@ -257,6 +263,7 @@ impl Goal {
             Bound::AtLeast(_) => down(figure, decimals),
             Bound::AtMost(_) => up(figure, decimals),
         };
+
         match self.unit {
             Unit::Share => format!("{:.3} %", rounded(figure * 100.0, 3)),
             Unit::Ms if figure >= 10.0 => format!("{:.0} ms", rounded(figure, 0)),

@@ -27,6 +27,7 @@ pub fn write_all(report: &ArrivalReport, folder: &Path) -> Result<Vec<PathBuf>, 
         };
         files.push((name, figure(report, scenario)));
     }
+
     let mut written = Vec::new();
     for (name, text) in files {
         let path = folder.join(name);

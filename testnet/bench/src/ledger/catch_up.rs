@@ -83,6 +83,7 @@ pub fn run(
         done.blocks,
         start.elapsed()
     ));
+
     for _ in 0..times {
         fs::remove_dir_all(&ours.node(JOINING_NODE)?.data_dir)
             .context("cannot clear the joining node's data directory")?;
@@ -91,12 +92,14 @@ pub fn run(
             .push(caught_up(&mut ours, JOINING_NODE, wanted, bench_context)?);
         ours.kill(JOINING_NODE)?;
     }
+
     done.resident_bytes = ours
         .pids()
         .into_iter()
         .take(VALIDATORS)
         .map(rss_of)
         .collect::<Result<_>>()?;
+
     for _ in 0..times {
         let follower = if ours.leader()? == 1 { 2 } else { 1 };
         let wanted = height(&ours.api_url(follower)?)?;

@@ -90,6 +90,7 @@ async fn work<C: Client>(
             let mut due = every.map(|every| {
                 now() + every * place / u32::try_from(count).unwrap_or(u32::MAX).max(1)
             });
+
             loop {
                 let start = due.unwrap_or_else(now);
                 if let (Some(at), Some(every)) = (&mut due, every) {
@@ -99,6 +100,7 @@ async fn work<C: Client>(
                 if start >= end {
                     return Ok::<_, anyhow::Error>((writes, taken));
                 }
+
                 let done = client.once().await?;
                 let finish = now();
                 if finish >= begin && finish < end {
@@ -108,6 +110,7 @@ async fn work<C: Client>(
             }
         });
     }
+
     let mut writes = 0;
     let mut taken = Vec::new();
     while let Some(ended) = tasks.join_next().await {
@@ -115,6 +118,7 @@ async fn work<C: Client>(
         writes += own;
         taken.extend(durations);
     }
+
     let duration_us = u64::try_from(duration.as_micros()).unwrap_or(u64::MAX);
     Ok(Load {
         clients: count,

@@ -70,6 +70,7 @@ impl Cluster {
                 process: None,
             });
         }
+
         let mut cluster = Self { side, members };
         for at in 0..MEMBERS {
             if !cluster.run(at, "new")? {
@@ -104,6 +105,7 @@ impl Cluster {
             .enumerate()
             .map(|(at, member)| format!("m{at}={}", url(member.place.peer)));
         let peers = peers.collect::<Vec<_>>().join(",");
+
         let mut command = Command::new(ETCD);
         command.arg("--data-dir").arg(&member.folder).args([
             "--name",

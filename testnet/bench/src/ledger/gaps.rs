@@ -43,6 +43,7 @@ pub fn run(
 ) -> Result<FailoverTimes> {
     let runtime = runtime()?;
     let mut gaps = FailoverTimes::default();
+
     {
         let mut ours = LedgerNetwork::start(&dir.join("gaps"), validators, bench_context)?;
         let mut payers = ours.payers();
@@ -64,6 +65,7 @@ pub fn run(
             bench_context.console.text(&format!("ours: {gap:?}"));
         }
     }
+
     let Some(mut etcd) = runtime.block_on(Cluster::start(Side::Etcd, &dir.join("gaps-etcd")))?
     else {
         return Ok(gaps);

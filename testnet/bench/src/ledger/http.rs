@@ -127,6 +127,7 @@ fn parse_head(read: &[u8]) -> Result<Option<Head>> {
     };
     let head = std::str::from_utf8(read.get(..end).unwrap_or_default())
         .context("response header is not valid UTF-8")?;
+
     let mut lines = head.split("\r\n");
     let status = lines
         .next()
@@ -140,6 +141,7 @@ fn parse_head(read: &[u8]) -> Result<Option<Head>> {
             None
         }
     });
+
     match (status, length) {
         (Some(status), Some(length)) => Ok(Some(Head {
             status,

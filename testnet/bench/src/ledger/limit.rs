@@ -43,6 +43,7 @@ impl CpuLimit {
         let start = now();
         let batch: Vec<(PublicKey, Hash, Signature)> = keys.iter().map(signed).collect();
         let signed_per_s = f64::from(BATCH) / (now() - start).as_secs_f64();
+
         let cores = thread::available_parallelism()?.get();
         let counts = thread::scope(|scope| {
             let workers: Vec<_> = (0..cores)
@@ -55,6 +56,7 @@ impl CpuLimit {
             });
             ended.map(|rate| rate?).collect::<Result<Vec<f64>>>()
         })?;
+
         Ok(Self {
             cores,
             verified_per_s: counts.iter().sum(),

@@ -122,6 +122,7 @@ pub fn run(options: &LedgerOptions) -> Result<LedgerReport> {
         limit: CpuLimit::measure()?,
         ..LedgerReport::default()
     };
+
     let repeats = options
         .parts
         .iter()
@@ -134,6 +135,7 @@ pub fn run(options: &LedgerOptions) -> Result<LedgerReport> {
             measure_once(options, &mut report, &bench_context)?;
         }
     }
+
     if options.parts.contains(&Part::FailoverTimes) {
         let folder = Folder::new()?;
         report.gaps = gaps::run(&folder.0, GAP_VALIDATORS, options.kills, &bench_context)?;
@@ -142,6 +144,7 @@ pub fn run(options: &LedgerOptions) -> Result<LedgerReport> {
         let folder = Folder::new()?;
         report.catch_up = catch_up::run(&folder.0, options.accounts, RESTARTS, &bench_context)?;
     }
+
     if let Some(out) = &options.out {
         report.write(out)?;
     }
@@ -161,6 +164,7 @@ fn measure_once(
         }
         report.writes.push(writes);
     }
+
     if !options.parts.contains(&Part::Transfers) {
         return Ok(());
     }

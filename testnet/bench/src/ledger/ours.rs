@@ -162,6 +162,7 @@ impl LedgerNetwork {
             ApiClient::new(&self.api_url(1)?),
             self.layout.unlock(alice)?,
         )?;
+
         let mut accounts = accounts.peekable();
         let mut nonce = wallet.row()?.next_nonce;
         while accounts.peek().is_some() {
@@ -176,12 +177,14 @@ impl LedgerNetwork {
                 if transfers.is_empty() {
                     break;
                 }
+
                 let signed =
                     wallet.sign(nonce, Operation::BatchTransfer(BatchTransfer { transfers }))?;
                 wallet.submit(&signed)?;
                 nonce = nonce.saturating_add(1);
                 last = Some(signed.id());
             }
+
             if let Some(last) = last {
                 wallet.wait_final(last, FUNDING_TIMEOUT)?;
             }
@@ -364,6 +367,7 @@ impl Client for BatchTransferClient {
                 .push(hex::encode(payer.transfer(to, "").to_bytes()));
             self.next += 1;
         }
+
         let answer = self
             .http
             .post(&self.path, &serde_json::to_string(&body)?)

@@ -83,11 +83,13 @@ impl LedgerReport {
             self.writes.len()
         )];
         lines.extend(self.beside_etcd("our log/s", |run| &run.log));
+
         let bytes = self.writes.first().map_or(0, |writes| writes.bytes);
         lines.push(format!(
             "the full ledger vs. etcd: {bytes}-byte signed transfers, measured until final"
         ));
         lines.extend(self.beside_etcd("transfers/s", |run| &run.ours));
+
         lines.push(format!(
             "CPU limit: signing once and verifying on {VALIDATORS} replicas, these {} cores could \
              handle at most {} transfers/s",
@@ -106,6 +108,7 @@ impl LedgerReport {
         let at = |loads: fn(&Writes) -> &Vec<Load>, at: usize| {
             self.writes.iter().filter_map(move |run| loads(run).get(at))
         };
+
         let rows = (0..count).map(|place| {
             let own = Medians::of(at(ours, place));
             let etcd = Medians::of(at(|run| &run.etcd, place));
@@ -116,6 +119,7 @@ impl LedgerReport {
             row.extend([ratio(own.per_s, etcd.per_s), ratio(own.p99_us, etcd.p99_us)]);
             row
         });
+
         let headings = [
             "clients",
             heading,
@@ -139,6 +143,7 @@ impl LedgerReport {
             grouped(limit.verified_per_s as u64),
             grouped(limit.signed_per_s as u64)
         )];
+
         let mut replicas: Vec<usize> = self.transfers.iter().map(|one| one.replicas).collect();
         replicas.sort_unstable_by(|one, other| other.cmp(one));
         replicas.dedup();
@@ -156,6 +161,7 @@ impl LedgerReport {
             "client",
         ];
         lines.extend(table(&headings, &[0, 1, 2, 3, 4, 5, 6], rows));
+
         lines.push(
             "at half of the maximum throughput, in small evenly spaced batches; latency from the \
              scheduled send time"
@@ -226,6 +232,7 @@ impl LedgerReport {
             "catch-up with {accounts} accounts in {blocks} blocks: time from process start until \
              synchronised"
         )];
+
         let rows = vec![
             times_row("new node without keys or data", joined_us),
             times_row("validator restarted after a kill", restarted_us),
@@ -235,6 +242,7 @@ impl LedgerReport {
             &[1, 2, 3],
             rows,
         ));
+
         let most_mib = resident_bytes.iter().max().copied().unwrap_or(0) >> 20;
         lines.push(format!(
             "largest validator memory use after serving the new nodes: {most_mib} MiB"
@@ -271,6 +279,7 @@ impl LedgerReport {
             ];
             csv.write_record(names.iter().chain(&samples))
         };
+
         for (run, writes) in (1..).zip(&self.writes) {
             for (side, loads) in [
                 ("ours", &writes.ours),
@@ -282,6 +291,7 @@ impl LedgerReport {
                 }
             }
         }
+
         for (run, one) in (1..).zip(&self.transfers) {
             row("transfers", "ours", one.replicas, run, &one.load)?;
             row(

@@ -54,6 +54,7 @@ pub fn ours(
     let for_half = payers.split_off(payers.len().min(SENDERS));
     let runtime = runtime()?;
     let clients = runtime.block_on(connect(leader, &payers, CONNECTIONS, BATCH))?;
+
     let mut pids = ours.pids();
     pids.push(std::process::id());
     let before = cpu_of_all(&pids)?;
@@ -64,10 +65,13 @@ pub fn ours(
         .map(|(after, before)| after.saturating_sub(before));
     let used: Vec<Duration> = used.collect();
     let (client, servers) = used.split_last().context("no processes to measure")?;
+
     // The CPU time includes the warm-up, but the transfer count does not. Extrapolate the count to
     // include the warm-up.
     let all = load.writes as f64 * (WARM_UP + duration).as_secs_f64() / duration.as_secs_f64();
     let each_us = |time: Duration| time.as_secs_f64() * 1e6 / all.max(1.0);
+
+    // Measure the latency at half of the throughput that was just reached.
     let clients = runtime.block_on(connect(leader, &for_half, PACED_CONNECTIONS, PACED_BATCH))?;
     let every = Duration::from_secs_f64(
         2.0 * (PACED_CONNECTIONS * PACED_BATCH) as f64 / load.per_s().max(1.0),

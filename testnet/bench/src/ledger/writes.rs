@@ -59,6 +59,7 @@ fn transfers(dir: &Path, duration: Duration, bench_context: &BenchContext) -> Re
         .transfer(first.account(), &"m".repeat(MEMO_BYTES))
         .to_bytes()
         .len();
+
     let mut writes = Writes {
         bytes,
         ..Writes::default()
@@ -97,6 +98,7 @@ fn values(
     let Some(cluster) = runtime.block_on(Cluster::start(side, dir))? else {
         return Ok(loads);
     };
+
     for clients in CLIENTS {
         let load = runtime.block_on(async {
             let leader = cluster

@@ -113,9 +113,11 @@ pub fn run(options: &MeshOptions) -> Result<MeshReport> {
     let folder = Folder::of(options.dir.as_deref())?;
     let layout = Layout::create(&folder.path, size)?;
     let program = program::mesh30k(options.program.as_deref())?;
+
     let mut sleepers = Witness::start(&program, options.nodes)?;
     let started_us = monotonic_us();
     let mut fleet = Fleet::start(&layout, &program)?;
+
     let result = measure(
         options,
         &layout,
@@ -158,6 +160,7 @@ fn measure(
         millis(formed.ready_ms * 1_000),
         report.forming
     ));
+
     stop.pause(SETTLE)?;
     let stage = DemoContext::open(layout, console, stop)?;
     let seen = DelayHistogram::by(&stage.clients)?;
@@ -168,6 +171,7 @@ fn measure(
         "idle: {}; {}; registry update delay: {}",
         report.idle, report.idle_memory, report.visible
     ));
+
     for _ in 0..options.cascades {
         stop.pause(REST)?;
         let (bare, bare_within_10ms) = wake_together(sleepers)?;
@@ -183,6 +187,7 @@ fn measure(
         report.rounds.push(round);
         fleet.check()?;
     }
+
     report.memory = Memory::of(&pids);
     Ok(report)
 }
@@ -205,6 +210,7 @@ pub(crate) fn hold_cascade(stage: &DemoContext<'_>) -> Result<(Cascade, i64)> {
     let report = events::wait(stage.operator.client(), &started, SUMMARY_TIMEOUT)?;
     // The first node's clock defines mesh time, and all nodes on this machine share that clock.
     let folded_us = wall_us().saturating_sub(started.at_us);
+
     let rows = cascades::truth(stage, started.id, report.selected)?;
     let score = Score::of(report.selected, report.conflict, &Default::default(), &rows);
     let lead_us = started.at_us.saturating_sub(started.plan.now_us);
@@ -264,6 +270,7 @@ impl MeshReport {
             .map(|round| round.folded_us.unsigned_abs())
             .max()
             .unwrap_or(0);
+
         let row = |name: &str, value: String| vec![name.to_owned(), value];
         let rows = vec![
             row(

@@ -67,6 +67,7 @@ impl DelayHistogram {
             .iter()
             .map(|(bound, count)| (*bound, up_to(*bound, *count)))
             .collect();
+
         let changes = seen.values().copied().max().unwrap_or(0);
         let bound_of = |share: f64| {
             let wanted = changes as f64 * share;
@@ -75,6 +76,7 @@ impl DelayHistogram {
                 .find(|(_, count)| changes > 0 && **count as f64 >= wanted);
             reached.map_or(0, |(bound, _)| *bound)
         };
+
         PropagationDelay {
             changes,
             within_500ms: seen.get(&500_000).copied().unwrap_or(0),

@@ -54,6 +54,7 @@ impl RegistryBench {
             .collect();
         let bytes: Vec<Vec<u8>> = update.iter().map(SectorDelta::encode).collect();
         drop(update);
+
         let before = rss_of(std::process::id())?;
         let mut ours = Self {
             replicas: Vec::new(),
@@ -66,6 +67,7 @@ impl RegistryBench {
             ours.replicas.push(replica);
             ours.follow(population, bytes)?;
         }
+
         ours.rss_bytes = rss_of(std::process::id())?.saturating_sub(before);
         Ok(ours)
     }
@@ -81,6 +83,7 @@ impl RegistryBench {
             .replicas
             .get_mut(sector.0 as usize)
             .context("update for an unknown sector")?;
+
         let taken = replica.follow(
             update,
             Trust::Checked {
@@ -103,6 +106,7 @@ impl RegistryBench {
         let is_over = AtomicBool::new(false);
         let start = now() + LEAD_IN;
         let published = Arc::clone(&self.published);
+
         let (writes, reads) = thread::scope(|scope| {
             let over = &is_over;
             let reads = scope.spawn(move || read(&published, load, start, &awaited, over));
@@ -110,6 +114,7 @@ impl RegistryBench {
             is_over.store(true, Ordering::Release);
             (writes, reads.join())
         });
+
         let cpu = writes?;
         let Ok(taken) = reads else {
             bail!("the reader thread panicked")
@@ -195,6 +200,7 @@ fn read(
     let mut waiting: Option<PendingUpdate> = None;
     let mut read_requests = load.read_requests();
     let mut next = read_requests.next();
+
     while !is_over.load(Ordering::Acquire) {
         waiting = waiting.or_else(|| awaited.try_recv().ok());
         if let Some(change) = &waiting
@@ -206,6 +212,7 @@ fn read(
             taken.lags.push(now().saturating_duration_since(change.due));
             waiting = None;
         }
+
         let Some((at, question)) = &next else {
             continue;
         };
@@ -214,6 +221,7 @@ fn read(
             std::hint::spin_loop();
             continue;
         }
+
         spin_until(due);
         match question {
             ReadRequest::Read(agent) => {

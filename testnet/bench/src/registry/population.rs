@@ -134,9 +134,11 @@ impl Population {
             let report = self.report(agent_id(sector, *place));
             self.reports.insert(report.agent, report);
         }
+
         let sequence = self.sequences.entry(host_id(sector, host)).or_insert(0);
         let base = *sequence;
         *sequence += 1;
+
         // Like a real host, start with a full batch and repeat it periodically. Send deltas in
         // between.
         let is_full = base == 0 || sequence.is_multiple_of(u64::from(FULL_EVERY));
@@ -152,6 +154,7 @@ impl Population {
             .iter()
             .filter_map(|place| self.reports.get(&agent_id(sector, *place)).copied())
             .collect();
+
         let sent = Hlc {
             wall: NOW,
             logical: 0,
@@ -163,6 +166,7 @@ impl Population {
             kind,
             reports,
         };
+
         self.index += 1;
         let signed = batch.sign(&self.context, &self.key);
         CommittedBatch {

@@ -56,6 +56,7 @@ impl RegistryReport {
             grouped(u64::from(self.queries_per_s)),
             self.runs.len(),
         )];
+
         let row = |label: &str, value: f64| vec![label.to_owned(), format!("{value:.1}")];
         let median_of =
             |value: fn(&RegistryRun) -> f64| median(self.runs.iter().map(value).collect());

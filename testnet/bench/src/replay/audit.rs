@@ -72,6 +72,7 @@ impl Audit {
         ]
         .map(u128::from);
         let [carbon_pool, treasury] = &mut self.funds;
+
         let premium = if payment.has_access {
             0
         } else {
@@ -81,10 +82,12 @@ impl Audit {
             .div_ceil(1_000_000)
             .min(reserve.saturating_sub(premium));
         let cap_ug = (carbon + premium) * 1_000_000 / UFTNS_PER_GRAM / 2;
+
         *treasury += premium;
         *carbon_pool += carbon;
         self.add(payment.requester, -((base + carbon + premium) as i128));
         self.add(payment.host, base as i128);
+
         self.compare("carbon charge", carbon, price.carbon.0.into());
         self.compare("premium", premium, price.premium.0.into());
         self.compare(

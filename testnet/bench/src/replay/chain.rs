@@ -118,6 +118,7 @@ impl Participants {
                 account: who.id,
             })
         };
+
         let key = self.validator.key.public();
         Ok(Genesis {
             chain: ChainId::new("replay")?,
@@ -170,6 +171,7 @@ impl Chain {
             &participants.genesis(time, pools)?,
             participants.validator.key.clone(),
         )?;
+
         for (host, zone) in &participants.hosts {
             let key = host.key.public();
             let what = Declaration::Zone(*zone);
@@ -189,6 +191,7 @@ impl Chain {
                     evidence: Hash::ZERO,
                 }),
             )?;
+
             for reviewer in participants.oracles.iter().take(2) {
                 chain.submit(
                     reviewer,
@@ -265,6 +268,7 @@ impl Chain {
             proposer: NodeId(1),
             reset: None,
         };
+
         let block = Block::sign(header, transactions, &self.context, &self.validator);
         let execution = execute_with(&self.state, &block, &self.keys)?;
         Ok((block, execution))

@@ -73,6 +73,7 @@ impl ReplayArgs {
             requests,
         };
         let summary = super::run(&options)?;
+
         if let Some(path) = plot {
             fs::write(&path, super::plot(&summary))
                 .with_context(|| format!("cannot write {}", path.display()))?;
@@ -82,6 +83,7 @@ impl ReplayArgs {
         } else {
             show(&summary);
         }
+
         let failures = summary.failures();
         ensure!(
             failures.is_empty(),
@@ -109,6 +111,7 @@ fn show(summary: &ReplaySummary) {
         "{days} days of {month}: {} tasks, {cores_per_host} cores per host",
         grouped(*tasks as u64)
     ));
+
     let mut rows = Vec::new();
     let mut row = |label: &str, cell: &dyn Fn(&ScenarioResult) -> String| {
         rows.push(
@@ -118,6 +121,7 @@ fn show(summary: &ReplaySummary) {
         );
     };
     let kg = |ug: f64| format!("{:.1}", ug / 1e9);
+
     row("hosts' income, FTNS", &|it| ftns(it.totals.income_uftns));
     for zone in scenarios
         .iter()
@@ -128,6 +132,7 @@ fn show(summary: &ReplaySummary) {
             ftns(it.income_uftns.get(zone).copied().unwrap_or(0))
         });
     }
+
     for (index, fund) in FUNDS.iter().enumerate() {
         row(&format!("{fund}, FTNS"), &|it| {
             ftns(it.totals.funds_uftns[index])
@@ -139,6 +144,7 @@ fn show(summary: &ReplaySummary) {
     row("carbon charges over the reserve", &|it| {
         ftns(it.uncovered_uftns)
     });
+
     row("estimated emissions, kg CO2e", &|it| {
         kg(it.totals.carbon_ug as f64)
     });
@@ -148,9 +154,11 @@ fn show(summary: &ReplaySummary) {
     row("recomputed by the auditor", &|it| kg(it.audited_ug as f64));
     row("avoided emissions, kg CO2e", &|it| kg(it.avoided_ug as f64));
     row("credits issued, kg CO2e", &|it| kg(it.credits_ug as f64));
+
     row("mean wait", &|it| SpanMs(it.mean_wait_ms).to_string());
     row("longest wait", &|it| SpanMs(it.max_wait_ms).to_string());
     row("missed deadlines", &|it| grouped(it.missed_deadlines));
+
     let headings: Vec<&str> = std::iter::once("scenario")
         .chain(scenarios.iter().map(|it| it.name))
         .collect();

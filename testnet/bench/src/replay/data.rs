@@ -100,6 +100,7 @@ impl Month {
         let days = (1..=options.days.unwrap_or(31).min(31))
             .filter_map(midnight)
             .count() as u64;
+
         let mut grids = grids(&options.grids)?;
         grids.retain(|(_, hours)| {
             hours
@@ -111,6 +112,7 @@ impl Month {
             !grids.is_empty(),
             "no grid data for {month}; choose 2022-01 to 2022-08, or pass a file with --grids"
         );
+
         let cores_per_host = cores / u32::try_from(grids.len())?;
         ensure!(
             cores_per_host >= TASK_CORES_MAX,
@@ -118,6 +120,7 @@ impl Month {
              per grid",
             grids.len()
         );
+
         let mut month = Self {
             starts,
             days,
@@ -145,6 +148,7 @@ impl Month {
                 "the job at {arrival_s} s runs for {length_s} s on {cpus} CPUs; \
                  the limits are 1 to {JOB_SECONDS_MAX} s and 1 to {JOB_CPUS_MAX} CPUs"
             );
+
             for assigned in (0..cpus).step_by(TASK_CORES_MAX as usize) {
                 let cores = (cpus - assigned).min(TASK_CORES_MAX);
                 self.add(
@@ -164,12 +168,14 @@ impl Month {
         let times = || requests.iter().map(|request| request.t_ms);
         let first_ms = times().fold(f64::MAX, f64::min);
         let last_ms = times().fold(0.0, f64::max);
+
         let mut hours: BTreeMap<u64, u64> = BTreeMap::new();
         for request in requests {
             let hour = ((request.t_ms - first_ms) / (last_ms - first_ms) * 24.0) as u64;
             *hours.entry(hour.min(23)).or_default() +=
                 u64::from(request.context_tokens) + u64::from(request.generated_tokens);
         }
+
         for day in 0..self.days {
             for (hour, tokens) in hours.iter().filter(|(_, tokens)| **tokens > 0) {
                 self.add(seed, day * DAY_MS + hour * HOUR_MS, HOUR_MS, 1, *tokens);
@@ -218,6 +224,7 @@ pub(super) fn grids(files: &[PathBuf]) -> Result<Vec<(Zone, BTreeMap<TimeMs, f64
         let hour = hour.with_context(|| {
             format!("`{ts_utc}` is not the start of an hour, such as 2022-03-01T08:00Z")
         })?;
+
         if let Some(grams) = ci_g_per_kwh {
             ensure!(
                 (0.0..=2_000.0).contains(&grams),

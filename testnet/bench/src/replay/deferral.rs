@@ -65,6 +65,7 @@ impl DeferralArgs {
                     .filter_map(|(zone, hours)| Trace::new(hours).savings(*zone, period, &times)),
             );
         }
+
         if json {
             print(&serde_json::to_string(&results)?);
         } else {
@@ -129,6 +130,7 @@ impl Trace {
         let arrivals: Vec<TimeMs> = hours
             .filter(|hour| *hour >= first && hour.plus_ms(DAY_MS) < end)
             .collect();
+
         let at_once: u64 = arrivals.iter().map(|hour| self.mg_per_kwh(*hour)).sum();
         let saving_percent = |start: &dyn Fn(TimeMs) -> TimeMs| {
             let deferred: u64 = arrivals
@@ -137,6 +139,7 @@ impl Trace {
                 .sum();
             100.0 * (1.0 - deferred as f64 / at_once as f64)
         };
+
         if at_once == 0 {
             return None;
         }

@@ -136,6 +136,7 @@ pub fn run(options: &ReplayOptions) -> Result<ReplaySummary> {
             .map(|thread| thread.join().map_err(|_| anyhow!("a scenario panicked"))?);
         results.collect::<Result<_>>()
     })?;
+
     let days = month.days;
     let tasks = month.tasks.len();
     let cores_per_host = month.cores_per_host;
@@ -152,21 +153,25 @@ pub fn run(options: &ReplayOptions) -> Result<ReplaySummary> {
 impl ReplaySummary {
     /// Returns the checks that failed: empty funds, missed deadlines and the auditor's mismatches.
     pub fn failures(&self) -> Vec<String> {
-        let of = |scenario: &ScenarioResult| -> Vec<String> {
-            let empty = FUNDS
-                .iter()
-                .zip(scenario.funds_min_uftns)
-                .filter(|(_, min)| *min == 0);
-            let missed = Some(scenario.missed_deadlines).filter(|missed| *missed > 0);
-            let missed = missed
-                .map(|missed| format!("{missed} of {} tasks missed their deadline", self.tasks));
-            let all = empty
-                .map(|(fund, _)| format!("the {fund} ran dry"))
-                .chain(missed);
-            all.chain(scenario.mismatches.clone())
-                .map(|text| format!("scenario {}: {text}", scenario.name))
-                .collect()
-        };
-        self.scenarios.iter().flat_map(of).collect()
+        let mut failures = Vec::new();
+        for scenario in &self.scenarios {
+            let mut fail =
+                |text: &str| failures.push(format!("scenario {}: {text}", scenario.name));
+            for (fund, min) in FUNDS.iter().zip(scenario.funds_min_uftns) {
+                if min == 0 {
+                    fail(&format!("the {fund} ran dry"));
+                }
+            }
+            if let missed @ 1.. = scenario.missed_deadlines {
+                fail(&format!(
+                    "{missed} of {} tasks missed their deadline",
+                    self.tasks
+                ));
+            }
+            for mismatch in &scenario.mismatches {
+                fail(mismatch);
+            }
+        }
+        failures
     }
 }

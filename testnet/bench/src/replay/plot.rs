@@ -53,6 +53,7 @@ pub fn plot(summary: &ReplaySummary) -> String {
     );
     svg.rect("page", (0.5, 0.5), (899.0, 859.0), 8.0);
     svg.text("ink bold", (24.0, 34.0), 18.0, Anchor::Start, &title);
+
     for ((scenario, label), x) in summary
         .scenarios
         .iter()
@@ -72,6 +73,7 @@ pub fn plot(summary: &ReplaySummary) -> String {
         );
         svg.text("ink", (x + 52.0, 63.5), 13.0, Anchor::Start, label);
     }
+
     let corners = [
         (LEFT, 290.0),
         (LEFT + COLUMN, 290.0),
@@ -95,12 +97,14 @@ fn axis(svg: &mut Svg, title: &str, most: u64, (left, bottom): (f64, f64), width
         Anchor::Start,
         title,
     );
+
     let steps = (0..11).flat_map(|power| [1, 2, 5].map(|digit| digit * 10_u64.pow(power)));
     let step = steps
         .into_iter()
         .find(|step| step * 5 >= most.div_ceil(1_000_000_000))
         .unwrap_or(1);
     let ticks = most.div_ceil(1_000_000_000).div_ceil(step).max(1);
+
     for tick in 0..=ticks {
         let y = bottom - HEIGHT * tick as f64 / ticks as f64;
         svg.line("rule", (left, y), (left + width, y));
@@ -128,6 +132,7 @@ fn curves(
         .max()
         .unwrap_or(0);
     let scale = axis(svg, title, most, (left, bottom), WIDTH);
+
     let days = summary.days as usize;
     let x = |day: usize| left + WIDTH * day as f64 / days as f64;
     for day in (0..=days).step_by(days.div_ceil(7).max(1)) {
@@ -146,6 +151,7 @@ fn curves(
         Anchor::Middle,
         "days",
     );
+
     for scenario in all() {
         let point = |(day, totals)| (x(day), bottom - measure(totals) as f64 * scale);
         let points: Vec<_> = (0..=days).zip(&scenario.daily).map(point).collect();
@@ -167,6 +173,7 @@ fn bars(svg: &mut Svg, summary: &ReplaySummary, (left, bottom): (f64, f64)) {
         (left, bottom),
         COLUMN + WIDTH,
     );
+
     for (position, scenario) in (1..).zip(&summary.scenarios) {
         // A zone takes the width of six bars: one for each scenario, and a gap on each side.
         let width = (COLUMN + WIDTH) / (6 * scenario.income_uftns.len()) as f64;

@@ -70,6 +70,7 @@ pub(super) fn run(
     let mut hour = TimeMs(month.starts.0.saturating_sub(DAY_MS));
     let participants = Participants::new(month.grids.iter().map(|(zone, _)| *zone));
     let chain = Chain::new(&participants, hour, pools)?;
+
     let funds = [pools.carbon_pool.0, pools.treasury.0];
     let income_uftns = month.grids.iter().map(|(zone, _)| (*zone, 0)).collect();
     let totals = Totals {
@@ -100,6 +101,7 @@ pub(super) fn run(
             ..ScenarioResult::default()
         },
     };
+
     let mut arrivals = month.tasks.iter().peekable();
     // The tasks that have not started, each with the time of its next attempt.
     let mut waiting: Vec<(Task, TimeMs)> = Vec::new();
@@ -110,6 +112,7 @@ pub(super) fn run(
         if hour >= month.starts && hour.0.is_multiple_of(DAY_MS) {
             replay.result.daily.push(replay.result.totals);
         }
+
         replay.report_intensities(hour)?;
         for now in (0..60).map(|minute| hour.plus_ms(minute * MINUTE_MS)) {
             while let Some(task) = arrivals.next_if(|task| task.submitted <= now) {
@@ -124,6 +127,7 @@ pub(super) fn run(
                 waiting.extend(retry.map(|at| (task, at)));
             }
         }
+
         replay.pay(hour)?;
         hour = hour.plus_ms(HOUR_MS);
     }
@@ -164,6 +168,7 @@ impl Replay<'_> {
             }
         }
         self.commit(hour)?;
+
         let grid = |zone| -> Result<Grid> {
             let record = query::reported_intensity(&self.chain.state, zone)?;
             let record = record
@@ -192,6 +197,7 @@ impl Replay<'_> {
             self.result.missed_deadlines += 1;
             return Ok(None);
         }
+
         let candidates = (0..self.grids.len()).map(|host| self.candidate(host, now));
         self.scheduler.set_candidates(
             candidates
@@ -201,6 +207,7 @@ impl Replay<'_> {
         let Some(placement) = self.scheduler.choose(0, 0, |_| true, now) else {
             return Ok(Some(now));
         };
+
         let host = usize::try_from(placement.candidate.id.host.0 - 1)?;
         let latest = latest_start(task.submitted, task.run_ms + SLACK_MS, Some(task.run_ms));
         let terms = Terms {
@@ -215,6 +222,7 @@ impl Replay<'_> {
         } else {
             &self.grids[host..=host]
         };
+
         // Language model requests are interactive, so they are never deferred.
         if self.may_defer && task.tokens == 0 && decide(now, terms, grids).is_some() {
             return Ok(Some(TimeMs((now.0 + 1).next_multiple_of(HOUR_MS))));
@@ -265,6 +273,7 @@ impl Replay<'_> {
         let reserve = ChargeTerms::now(&self.parameters, has_access, 0)
             .reserve(amount_per_part)
             .total();
+
         let open = EscrowOpen {
             task: task.id,
             module: Hash::ZERO,
@@ -281,6 +290,7 @@ impl Replay<'_> {
             &self.participants.requesters[task.requester],
             Operation::EscrowOpen(open),
         )?;
+
         self.audit.on_start(&task, start, &self.month.grids[host].1);
         self.waited_ms += start.since_ms(task.submitted);
         self.result.max_wait_ms = self.result.max_wait_ms.max(start.since_ms(task.submitted));
@@ -301,6 +311,7 @@ impl Replay<'_> {
         let next = hour.plus_ms(HOUR_MS);
         let now = hour.plus_ms(HOUR_MS - 1_000);
         let mut payments = Vec::new();
+
         for run in &self.runs {
             let ms = run.end().min(next).since_ms(run.start.max(hour));
             let (fuel, tokens, price) = work(&run.task, run.rate, ms);
@@ -324,6 +335,7 @@ impl Replay<'_> {
                 host: NodeId(run.host as u64 + 1),
                 agent: AgentId(run.host as u64 + 1),
             };
+
             let who = &self.participants.requesters[run.task.requester];
             let (host, _) = &self.participants.hosts[run.host];
             let receipt = report.sign(&self.chain.context, &host.key, &host.key);
@@ -336,6 +348,7 @@ impl Replay<'_> {
                     extra_ug: 0,
                 }),
             )?;
+
             let Run {
                 has_access,
                 reserve,
@@ -352,12 +365,14 @@ impl Replay<'_> {
                 },
             ));
         }
+
         self.runs.retain(|run| run.end() > next);
         for ((host, payment), released) in payments.into_iter().zip(self.commit(now)?) {
             self.audit.on_payment(&payment, &released);
             let PartReleased {
                 price, footprint, ..
             } = released;
+
             let result = &mut self.result;
             *result
                 .income_uftns
@@ -374,6 +389,7 @@ impl Replay<'_> {
                 i64::try_from(footprint.baseline_ug)? - i64::try_from(footprint.carbon_ug)?;
             result.uncovered_uftns += price.uncovered.0;
         }
+
         let totals = query::totals(&self.chain.state)?;
         let funds = [totals.carbon_pool.0, totals.treasury.0];
         self.audit
@@ -409,6 +425,7 @@ impl Replay<'_> {
             ..
         } = self;
         invariants::check(&state)?;
+
         for (id, change) in std::mem::take(&mut audit.changes) {
             let balance = query::account(&state, &id)?.map_or(0, |account| account.balance.0);
             audit.compare(
@@ -418,6 +435,7 @@ impl Replay<'_> {
             );
         }
         audit.compare_emissions(result.totals.carbon_ug - result.unreported_ug);
+
         Ok(ScenarioResult {
             audited_ug: audit.carbon_ug as u64,
             credits_ug: query::credit_totals(&state)?.issued_ug,

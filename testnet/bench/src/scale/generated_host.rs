@@ -64,6 +64,7 @@ pub(super) async fn start(
         &[lanes::TOPIC_EVIDENCE, lanes::TOPIC_FREEZE],
     )
     .await?;
+
     if let Some(&first) = hubs.first().filter(|first| is_real(**first)) {
         let agent = *roster
             .hosted_by(id)
@@ -86,6 +87,7 @@ pub(super) async fn start(
             node.control.accept(lanes::CONTROL)?,
         ));
     }
+
     tokio::spawn(poll_health(Arc::clone(&node), hubs));
     Ok(node)
 }
@@ -184,6 +186,7 @@ async fn send_heartbeats(
     let mut sender = HeartbeatSender::new(node.id, wall_ms());
     let mut counted = 0;
     node.stagger(HEARTBEAT_EVERY).await;
+
     while sender.observe(report_of(agent.id)).is_ok() {
         let committed = feed.borrow().committed;
         if committed > counted {
@@ -191,6 +194,7 @@ async fn send_heartbeats(
             sender.on_committed(committed);
             node.world.tally.count(Work::Heartbeat, true);
         }
+
         let lead = feed
             .borrow()
             .leases
@@ -234,6 +238,7 @@ async fn answer_probes(node: Arc<GeneratedNode>, mut inbox: Inbox) {
             else {
                 continue;
             };
+
             let at = LocalTimeUs(wall_us());
             let work_us = work.then_some(0);
             let body = AnswerBody::Probe {
@@ -252,6 +257,7 @@ async fn answer_probes(node: Arc<GeneratedNode>, mut inbox: Inbox) {
                     body: body.clone(),
                 })
                 .collect();
+
             let reply = Message::Bundle {
                 items: vec![Bundled::Answers(HostReply {
                     cluster,

@@ -62,6 +62,7 @@ impl GeneratedHub {
             .filter(|hub| is_real(*hub));
         let peers = VALIDATORS.map(NodeId).chain(real_hubs).chain(later_relays);
         let kept = peers.filter_map(|node| roster.peer_of(node)).collect();
+
         let plan = ConnectionPlan {
             kept,
             is_relay: true,
@@ -71,6 +72,7 @@ impl GeneratedHub {
             node: GeneratedNode::start(world, id, plan, topics).await?,
             sector,
         };
+
         for lane in [lanes::CONTROL, lanes::SYNC, lanes::DIAL_BACK] {
             let mut inbox = hub.node.control.accept(lane)?;
             let hub = hub.clone();
@@ -80,6 +82,7 @@ impl GeneratedHub {
                 }
             });
         }
+
         let sources = VALIDATORS.map(NodeId).take(TIME_SOURCES).collect();
         tokio::spawn(Arc::clone(&hub.node).ask_for_time(sources, GetClock));
         tokio::spawn(hub.clone().check_reachability());

@@ -83,12 +83,14 @@ impl GeneratedNode {
             own: config.keypair.public().to_peer_id(),
         });
         config.wanted_peers = 0;
+
         let (control, events) = mesh30k_p2p::spawn(config)?;
         control.listen_at_relays(plan.is_ordinary)?;
         control.set_plan(plan);
         for topic in topics {
             control.subscribe(topic).await?;
         }
+
         let codec = Mutex::new(EnvelopeCodec::new(&world.context, id, 0));
         let node = Arc::new(Self {
             id,

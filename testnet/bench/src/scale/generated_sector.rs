@@ -57,6 +57,7 @@ impl GeneratedSector {
             .take(2)
             .map(|voter| (*voter, key_of(*voter).sign(&vote.0)))
             .collect();
+
         let mut registry = Registry::new(id);
         let agents = registrations(&roster, id);
         // These batches never leave the process, so they need no signatures.
@@ -70,6 +71,7 @@ impl GeneratedSector {
             .collect();
         registry.set_registrations(agents);
         registry.apply(VERSION, batches?);
+
         let clusters = registry.view().cluster_summaries(stamp.wall);
         Ok(Self {
             claim: CoordinatorClaim { coordinator, votes },
@@ -127,6 +129,7 @@ impl GeneratedSector {
                 signed: signed(host),
             })
             .collect();
+
         let from = FencingToken::NONE;
         let to = VERSION;
         SectorDelta {

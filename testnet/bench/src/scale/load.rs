@@ -47,6 +47,7 @@ impl Load {
         world
             .roster
             .set_validators(VALIDATORS.map(NodeId).collect());
+
         let runtime = Builder::new_multi_thread().enable_all().build()?;
         let roster = world.roster.load();
         let mut hubs = vec![];
@@ -63,6 +64,7 @@ impl Load {
                 )))?);
             }
         }
+
         Ok(Self {
             hubs,
             relays: relays.len(),
@@ -120,6 +122,7 @@ impl Load {
         let sectors = self.world.roster.load().sectors.len();
         let summaries = sectors.saturating_sub(1) as f64
             * elapsed.div_duration_f64(micros(summary_period_us(sectors)));
+
         let expected = [
             (Work::PolledBlock, hosts * blocks.max(1.0)),
             (Work::GossipedBlock, self.relays as f64 * blocks),

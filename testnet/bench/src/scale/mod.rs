@@ -107,6 +107,7 @@ impl ScaleArgs {
         let folder = Folder::of(self.dir.as_deref())?;
         let stop = StopFlag::install().context("cannot install the Ctrl-C handler")?;
         let console = Console::new(json);
+
         let mut report = ScaleReport::default();
         for &nodes in &self.nodes {
             let size = self.measure(
@@ -140,10 +141,12 @@ impl ScaleArgs {
                 began.elapsed().as_secs()
             ))
         };
+
         progress("registering the agents");
         let mut real = RealNodes::create(dir, population, program, stop)?;
         let (roster, registered) = real.register_agents()?;
         let sectors = roster.sectors.len();
+
         progress("starting the backbone and the real ordinary nodes");
         real.start(VALIDATORS)?;
         real.wait_for_block(VALIDATORS, registered.next())?;
@@ -153,11 +156,13 @@ impl ScaleArgs {
             real.start(ids.clone())?;
             real.wait_for_block(ids, registered)?;
         }
+
         progress("starting the generated ordinary nodes");
         load.publish_summaries();
         load.start_hosts(population, real.height()?)?;
         real.wait_until_ready(hosts)?;
         load.publish_summaries();
+
         progress("warming up and measuring");
         stop.pause(Duration::from_secs(self.warm_up))?;
 
@@ -170,11 +175,13 @@ impl ScaleArgs {
         real.check_running()?;
         let costs = costs?;
         load.check(&served, elapsed, real.height()?.0.saturating_sub(height.0))?;
+
         let [first_placement_ms, repeated_placement_ms] = placement_ms(&real, stop)?;
         load.world
             .tally
             .take()
             .check(Work::Search, if sectors > 1 { 1.0 } else { 0.0 })?;
+
         let surge = self.surge.map(|nodes| {
             Surge {
                 nodes,
@@ -186,6 +193,7 @@ impl ScaleArgs {
         });
         let surges = surge.transpose()?.unwrap_or_default();
         real.check_running()?;
+
         let hub_failover_s = if self.kill_hub {
             Some(hub_failover_s(&mut real)?)
         } else {
@@ -214,12 +222,14 @@ fn costs(real: &RealNodes, duration: Duration, stop: &StopFlag) -> Result<Vec<Co
         .pids()
         .map(|(_, pid)| cpu_of(pid))
         .collect::<Result<_>>()?;
+
     let began = now();
     let mut meter = TrafficMeter::start(api_ports)?;
     while began.elapsed() < duration {
         stop.pause(SAMPLE_EVERY)?;
         meter.sample()?;
     }
+
     let cost = |((id, pid), before): ((u64, u32), Duration)| {
         let traffic = meter.of(pid);
         Ok(Cost {
@@ -250,6 +260,7 @@ fn placement_ms(real: &RealNodes, stop: &StopFlag) -> Result<[f64; 2]> {
         n: Some(AGENTS_WANTED),
         ..FindParams::default()
     };
+
     let query = |id: u64| -> Result<f64> {
         let api = real.api(id)?;
         let began = now();
@@ -260,6 +271,7 @@ fn placement_ms(real: &RealNodes, stop: &StopFlag) -> Result<[f64; 2]> {
         );
         Ok(began.elapsed().as_secs_f64() * 1e3)
     };
+
     let first = REAL_ORDINARY.map(query).collect::<Result<_>>()?;
     let mut repeated = Vec::new();
     for _ in 0..REPEATED_QUERIES {
@@ -288,6 +300,7 @@ fn hub_failover_s(real: &mut RealNodes) -> Result<f64> {
         amount: Uftns(1),
         memo: String::new(),
     };
+
     let hubs = real.api(REAL_ORDINARY.start)?.status()?.hubs;
     real.kill(hubs.first().context("an ordinary node has no hub")?.0);
     let killed = now();

@@ -27,6 +27,7 @@ pub(super) fn draw(title: &str, series: &[Series]) -> String {
     let y_decades = decades(all().map(|point| point.1));
     let x_of = |x| pixel(x, x_decades, X_PIXELS);
     let y_of = |y| pixel(y, y_decades, Y_PIXELS);
+
     let mut svg = Svg::new(
         SIZE.0,
         SIZE.1,
@@ -43,6 +44,7 @@ pub(super) fn draw(title: &str, series: &[Series]) -> String {
         Anchor::End,
         "nodes on the ledger",
     );
+
     for decade in y_decades.0..=y_decades.1 {
         let value = 10_f64.powi(decade);
         let digits = usize::try_from(-decade).unwrap_or(0);
@@ -55,6 +57,7 @@ pub(super) fn draw(title: &str, series: &[Series]) -> String {
             &format!("{value:.digits$}"),
         );
     }
+
     for (nodes, _) in series.iter().take(1).flat_map(|series| &series.points) {
         svg.line(
             "grid",
@@ -69,6 +72,7 @@ pub(super) fn draw(title: &str, series: &[Series]) -> String {
             &nodes.to_string(),
         );
     }
+
     for (index, series) in series.iter().enumerate() {
         let class = format!("s{index}");
         let legend_y = Y_PIXELS.1 + 20.0 * index as f64;

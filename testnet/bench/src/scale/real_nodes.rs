@@ -75,6 +75,7 @@ impl RealNodes {
             dir,
             Size::new(count, VALIDATORS.count(), u32::try_from(count)?)?,
         )?;
+
         // The hubs are not running while the agents register, and must not be replaced for that.
         layout
             .genesis
@@ -85,6 +86,7 @@ impl RealNodes {
             Parameter::SponsoredPerMinute,
             Parameter::SponsoredPerMinute.default_value(),
         );
+
         layout.genesis.nodes = layout
             .nodes
             .iter()
@@ -93,6 +95,7 @@ impl RealNodes {
         for node in &layout.nodes {
             configure(node)?;
         }
+
         let mut ports = Ports::default();
         for id in population.generated() {
             let is_hub = population.generated_hubs().contains(&id);
@@ -110,6 +113,7 @@ impl RealNodes {
                 .push(node_account(node.registration.host_key));
             layout.genesis.nodes.push(node);
         }
+
         // The nodes read only this file. A network file could not hold a genesis of this size.
         fs::write(layout.genesis_file(), serde_json::to_vec(&layout.genesis)?)
             .context("cannot write the genesis")?;
@@ -130,6 +134,7 @@ impl RealNodes {
     pub(super) fn register_agents(&mut self) -> Result<(Roster, Height)> {
         self.start(VALIDATORS)?;
         self.wait_until_ready(VALIDATORS)?;
+
         // A genesis node counts as reachable, so it could become a cluster lead, until it withdraws
         // its address.
         let behind_nat = self.population.real_sector_ordinary();
@@ -138,6 +143,7 @@ impl RealNodes {
                 addresses: vec![],
             }))
         })?;
+
         for ids in self.population.registration_order() {
             self.execute(ids.clone(), u64::from(ids == behind_nat), |id| {
                 let key = self.agent_key(id)?.public();
@@ -149,6 +155,7 @@ impl RealNodes {
                 Ok(Operation::RegisterHost(RegisterHost { node: None, agents }))
             })?;
         }
+
         let height = self.height()?;
         for (_, mut process) in std::mem::take(&mut self.processes) {
             process.stop();
@@ -156,6 +163,7 @@ impl RealNodes {
         let data = DataDir::open(&self.node(VALIDATORS.start)?.data_dir)?;
         let store = RocksStore::open(&data.db(), Arc::new(|why| end_process(why)))?;
         let roster = Roster::read(&LedgerStore::new(Arc::new(store)))?;
+
         for sector in roster.sectors.values() {
             let expected = if sector.id.0 == 0 {
                 REAL_HUBS
@@ -298,6 +306,7 @@ impl RealNodes {
             );
             Ok(hex::encode(transaction.sign(&[&key]).to_bytes()))
         };
+
         let api = self.api(VALIDATORS.start)?.as_owner()?;
         for batch in ids.collect::<Vec<_>>().chunks(BATCH) {
             self.stop.check()?;
@@ -309,6 +318,7 @@ impl RealNodes {
                     .query(&Wait { wait_ms: 30_000 })
                     .with(&body),
             )?;
+
             let succeeded = answer.succeeded;
             let refused = answer.refused.first();
             ensure!(
@@ -365,6 +375,7 @@ fn configure(node: &NodeLayout) -> Result<()> {
     if REAL_ORDINARY.contains(&id) {
         settings.extend([("p2p.listen", ""), ("p2p.port_mapping", "false")]);
     }
+
     let testnet_only = [
         "agents.replay",
         "harness.enabled",

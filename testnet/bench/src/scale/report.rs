@@ -134,6 +134,7 @@ impl ScaleReport {
                 format!("| {name} | {} | {} |", size.nodes, values.join(" | "))
             }));
         }
+
         let titles =
             "| Nodes | First placement (ms) | Repeated placement (ms) | Hub failover (s) |";
         lines.extend(["", titles, "|---:|---:|---:|---:|"].map(str::to_owned));
@@ -148,6 +149,7 @@ impl ScaleReport {
                 size.nodes
             )
         }));
+
         if self.sizes.iter().any(|size| !size.surges.is_empty()) {
             lines.extend([""].into_iter().chain(SurgeReport::HEAD).map(str::to_owned));
             lines.extend(
@@ -166,6 +168,7 @@ impl ScaleReport {
             fs::write(dir.join(name), text)
                 .with_context(|| format!("cannot write {name} to {}", dir.display()))
         };
+
         write("scale.json", serde_json::to_string_pretty(self)?)?;
         for metric in &METRICS {
             let series =
@@ -175,6 +178,7 @@ impl ScaleReport {
                 plot::draw(metric.title, &series),
             )?;
         }
+
         let first = self.series("first", |size| size.first_placement_ms);
         let repeated = self.series("repeated", |size| size.repeated_placement_ms);
         write(

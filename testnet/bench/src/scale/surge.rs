@@ -153,6 +153,7 @@ impl Surge<'_> {
             .first()
             .context("the genesis has no nodes")?
             .account;
+
         let before = self.counters()?;
         let _ = load.world.tally.take();
         let began = now();
@@ -164,6 +165,7 @@ impl Surge<'_> {
                     .map(|result| (began.elapsed().as_secs_f64(), result))
             }));
         }
+
         let nodes = tasks.len();
         let mut slowest_payment_s = 0.0_f64;
         while let waiting @ 1.. = tasks.iter().filter(|task| !task.is_finished()).count() {
@@ -183,6 +185,7 @@ impl Surge<'_> {
             slowest_payment_s = slowest_payment_s.max(sent.elapsed().as_secs_f64());
             self.stop.pause(PAYMENT_GAP)?;
         }
+
         let served: Result<Vec<(f64, T)>> = tasks
             .into_iter()
             .map(|task| load.runtime.block_on(task)?)
@@ -191,6 +194,7 @@ impl Surge<'_> {
         let after = self.counters()?;
         let [validators, hubs, refused_connections] =
             [0, 1, 2].map(|at| after[at].saturating_sub(before[at]));
+
         let report = SurgeReport {
             phase,
             nodes,
@@ -217,6 +221,7 @@ impl Surge<'_> {
                 .with_context(|| format!("no {name}"))?
                 .parse()?)
         };
+
         let sum = |ids: Range<u64>, name: &str| ids.map(|id| read(id, name)).sum::<Result<u64>>();
         let denied = sum(VALIDATORS.start..REAL_HUBS.end, DENIED_CONNECTIONS)?;
         Ok([

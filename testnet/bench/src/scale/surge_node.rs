@@ -89,6 +89,7 @@ pub(super) async fn join(
     )
     .await?;
     catch_up(&node, VALIDATORS).await?;
+
     let genesis = genesis_node(id, None, false)?;
     let account = genesis.account;
     let signed = genesis
@@ -103,6 +104,7 @@ pub(super) async fn join(
         node: Some(signed),
         agents: vec![agent],
     });
+
     let mut backoff = retry_backoff(id.0);
     let mut attempt = id.0;
     loop {
@@ -118,6 +120,7 @@ pub(super) async fn join(
             });
             return Ok(transaction);
         }
+
         let validator = connected(&node, VALIDATORS, attempt).await[0];
         let mut tx = Transaction::new(
             &world.context,
@@ -137,6 +140,7 @@ pub(super) async fn join(
             signed: Box::new(tx.sign(&[&node.key])),
             solution: None,
         });
+
         let answer = node
             .request(validator, lanes::TX, encode(&request).into())
             .await;
@@ -144,6 +148,7 @@ pub(super) async fn join(
             matches!(decode(&bytes, bytes.len()), Ok(SponsorAnswer::Sponsored(_)))
         });
         world.tally.count(Work::SurgeRequest, is_sponsored);
+
         let pause = if is_sponsored {
             FINAL_TIMEOUT
         } else {
@@ -261,6 +266,7 @@ async fn download(node: &Arc<GeneratedNode>, servers: Range<u64>) -> Result<Heig
     let mut offers = Offers::new(WINDOW_BLOCKS, node.id.0);
     let mut requests = JoinSet::new();
     let mut taken: Option<(Hash, Height, ChunkPlan<PeerId>)> = None;
+
     loop {
         let peers_of = |ids: Range<u64>| {
             ids.filter_map(|id| roster.peer_of(NodeId(id)))
@@ -275,6 +281,7 @@ async fn download(node: &Arc<GeneratedNode>, servers: Range<u64>) -> Result<Heig
             let node = Arc::clone(node);
             requests.spawn(async move { Response::Offer(peer, offer_of(&node, peer).await) });
         }
+
         match (&mut taken, offers.next_step(monotonic())) {
             (None, NextStep::Take(content)) => {
                 let manifest = offers
@@ -310,6 +317,7 @@ async fn download(node: &Arc<GeneratedNode>, servers: Range<u64>) -> Result<Heig
                 }
             }
         }
+
         let response = tokio::select! {
             Some(response) = requests.join_next() => response?,
             () = sleep(TICK) => continue,
@@ -344,6 +352,7 @@ async fn offer_of(node: &GeneratedNode, peer: PeerId) -> Result<Box<Offer>, Chun
     let validators = manifest.validators.clone();
     let epoch = manifest.header.epoch;
     let round = manifest.header.round;
+
     // A real node goes on without a proof, too.
     let _ = ask(node, peer, GetSetChanges { epoch, round }).await;
     let manifest = manifest

@@ -34,6 +34,7 @@ pub(super) fn run(bed: &Testbed, megabytes: u64) -> Result<TaskReport> {
     generate(bed, "rsync", megabytes)?;
     let rsync_s = rsync(bed)?;
     report.add_baseline("rsync over ssh", rsync_s, ADVICE);
+
     for ((verify, name), host) in VERIFY_MODES.into_iter().zip(&bed.hosts) {
         let (blob, stored_s) = store(bed, name, megabytes)?;
         let moved_s = send(bed, blob, &[*host], verify)?;
@@ -50,6 +51,7 @@ pub(super) fn run(bed: &Testbed, megabytes: u64) -> Result<TaskReport> {
             rsync_s,
         );
     }
+
     let (blob, _) = store(bed, "fan-out", megabytes)?;
     let before = sent_bytes(bed)?;
     report.compare(
@@ -112,6 +114,7 @@ fn rsync(bed: &Testbed) -> Result<Option<f64>> {
     if !succeeds("rsync", &["--version"]) || !succeeds("ssh", &["-V"]) {
         return Ok(None);
     }
+
     Timed::run(bed.command("ssh-keygen", "-q -t ed25519 -f key -N").arg(""))?;
     // sshd needs this directory only if it runs as root, and only root can create it.
     let _ = fs::create_dir_all("/run/sshd");
@@ -126,6 +129,7 @@ fn rsync(bed: &Testbed) -> Result<Option<f64>> {
          PidFile none\n"
     );
     bed.write("sshd_config", config)?;
+
     let is_up = || TcpStream::connect((Ipv4Addr::LOCALHOST, port)).is_ok();
     let server = BaselineServer::start(
         bed.command(SSHD, "-D -f")
@@ -135,6 +139,7 @@ fn rsync(bed: &Testbed) -> Result<Option<f64>> {
     let Some(_server) = server else {
         return Ok(None);
     };
+
     let ssh = format!(
         "ssh -F none -p {port} -i key -o BatchMode=yes -o IdentitiesOnly=yes -o \
          StrictHostKeyChecking=no -o UserKnownHostsFile=/dev/null"

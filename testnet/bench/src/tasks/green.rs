@@ -29,6 +29,7 @@ pub(super) fn run(bed: &Testbed, parts_per_host: u32) -> Result<TaskReport> {
             "g/kWh",
         );
     }
+
     bed.warm_up(TOOLBOX, &["true"], b"")?;
     for (verify, name) in VERIFY_MODES {
         let even = bed
@@ -44,6 +45,7 @@ pub(super) fn run(bed: &Testbed, parts_per_host: u32) -> Result<TaskReport> {
         )?;
         green.options.prefer = Prefer::Green;
         let green = measure(bed, &[green])?;
+
         for (placement, run, baseline) in [
             ("even placement", even, None),
             ("--prefer green", green, Some(even)),
@@ -94,6 +96,7 @@ fn measure(bed: &Testbed, specs: &[TaskSpec]) -> Result<Emissions> {
         .iter()
         .map(|task| task.bill.energy_mj - task.bill.extra_energy_mj)
         .sum();
+
     // One kWh is 3.6e9 mJ.
     let g_per_kwh = results_ug / 1e6 / (results_mj.max(1) as f64 / 3.6e9);
     Ok(Emissions {

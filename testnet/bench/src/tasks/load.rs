@@ -19,10 +19,12 @@ pub(super) fn run(bed: &Testbed, cascades: u32) -> Result<TaskReport> {
         TaskReport::new("the share of emulated agents on time falls by at most one point");
     let stage = DemoContext::open(&bed.layout, &bed.console, &bed.stop)?;
     bed.warm_up(TOOLBOX, &["true"], b"")?;
+
     // The first cascade of a new mesh would make the idle baseline look worse.
     hold_cascade(&stage)?;
     let idle = on_time_percent(&stage, cascades)?;
     report.add("within ±10 ms of T, idle", idle, "%");
+
     for (verify, name) in VERIFY_MODES {
         // Without a list of hosts, the requester's own node also runs parts.
         let spec = bed.toolbox(&WORK, cascades * PARTS_PER_CASCADE, &[], verify)?;
@@ -36,6 +38,7 @@ pub(super) fn run(bed: &Testbed, cascades: u32) -> Result<TaskReport> {
             status.state
         );
         bed.requester.cancel_task(&spec.id)?;
+
         report.compare(
             format!("within ±10 ms of T, under load, --verify {name}"),
             loaded,

@@ -26,6 +26,7 @@ pub(super) fn run(bed: &Testbed, megabytes: u64) -> Result<TaskReport> {
         .context("the grid data has no header")?;
     bed.write(MODULE_FILE, COLSTATS)?;
     bed.warm_up(COLSTATS, &["--merge"], b"")?;
+
     let mut baseline = None;
     let mut cli_kib = 0_u64;
     for (first_year, (_, verify)) in [1_000, 5_000].into_iter().zip(VERIFY_MODES) {
@@ -35,6 +36,7 @@ pub(super) fn run(bed: &Testbed, megabytes: u64) -> Result<TaskReport> {
         if report.measurements.is_empty() {
             baseline = gnu_parallel(bed, &mut report)?;
         }
+
         let columns = COLUMNS.join(" ");
         let args = format!(
             "run {MODULE_FILE} --input {INPUT_FILE} --split csv --verify {verify} -- {columns}"
@@ -56,6 +58,7 @@ pub(super) fn run(bed: &Testbed, megabytes: u64) -> Result<TaskReport> {
                 "the task's totals differ from those of GNU parallel"
             );
         }
+
         let day: String = rows.split_inclusive('\n').take(DAY_ROWS).collect();
         OpenOptions::new()
             .append(true)
@@ -76,6 +79,7 @@ pub(super) fn run(bed: &Testbed, megabytes: u64) -> Result<TaskReport> {
         );
         cli_kib = cli_kib.max(task.peak_rss_kib).max(again.peak_rss_kib);
     }
+
     report.add("peak memory, CLI", cli_kib as f64 / 1_024.0, "MiB");
     for (node, peak_kib) in bed.layout.nodes.iter().zip(bed.fleet.peak_rss_kib()) {
         let peak_kib = peak_kib.with_context(|| format!("{} has exited", node.name))?;
@@ -115,11 +119,13 @@ fn gnu_parallel(bed: &Testbed, report: &mut TaskReport) -> Result<Option<Timed>>
         report.skipped = Some(ADVICE);
         return Ok(None);
     }
+
     bed.write("run_wasi.py", RUN_WASI)?;
     let runner = format!("run_wasi.py {MODULE_FILE}");
     let run_empty = || Timed::run(&mut bed.command("python3", &format!("{runner} --merge")));
     // The first run compiles the module.
     let startup = run_empty().and_then(|_| run_empty())?;
+
     // wasmtime refuses a single read of more than 128 MiB, so the blocks cannot be much larger.
     let args = format!(
         "--pipepart -a {INPUT_FILE} --block 64M --header : -k python3 {runner} {}",

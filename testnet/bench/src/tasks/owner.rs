@@ -40,17 +40,20 @@ pub(super) fn run(bed: &Testbed, rounds: u32, millions: u32) -> Result<TaskRepor
     );
     let cores = u32::try_from(thread::available_parallelism()?.get())?;
     bed.warm_up(TOOLBOX, &["true"], b"")?;
+
     let mut alone = Vec::new();
     let mut loaded = Vec::new();
     for _ in 0..rounds {
         bed.stop.check()?;
         alone.push(owners_program(cores, millions)?);
+
         // The hardest case is an owner who starts while jobs run on every core.
         wait_until_available(&host)?;
         let spec = bed.toolbox(&WORK, cores * 100, &bed.hosts, Verify::Never)?;
         bed.requester.submit_task(&spec)?;
         thread::sleep(SETTLE);
         loaded.push(owners_program(cores, millions)?);
+
         let status = bed.requester.task(&spec.id)?;
         let reason = status.reason.unwrap_or_default();
         ensure!(
@@ -61,6 +64,7 @@ pub(super) fn run(bed: &Testbed, rounds: u32, millions: u32) -> Result<TaskRepor
         bed.requester.cancel_task(&spec.id)?;
         thread::sleep(SETTLE);
     }
+
     let alone_s = median(alone);
     let loaded_s = median(loaded);
     report.add(

@@ -58,6 +58,7 @@ fn temporal(bed: &Testbed, count: u32) -> Result<Option<f64>> {
     if !succeeds("python3", &["-c", "import temporalio"]) {
         return Ok(None);
     }
+
     let port = Ports::default().free()?;
     let mut server = bed.command(
         "temporal",
@@ -67,6 +68,7 @@ fn temporal(bed: &Testbed, count: u32) -> Result<Option<f64>> {
     let Some(_server) = BaselineServer::start(&mut server, || true)? else {
         return Ok(None);
     };
+
     bed.write("activities.py", ACTIVITIES)?;
     let run = Timed::run(&mut bed.command(
         "python3",

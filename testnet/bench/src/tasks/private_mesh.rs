@@ -68,6 +68,7 @@ impl PrivateMesh {
             member.wait_ready(&stop)?;
             Ok(member)
         };
+
         let requester = start("requester", "init bench --native-jobs none")?;
         let mut join = |name: &str| -> Result<Member> {
             let invitation = String::from_utf8(requester.run("invite")?.stdout)?;
@@ -77,6 +78,7 @@ impl PrivateMesh {
         let other_hosts = (2..count)
             .map(|number| join(&format!("host-{number}")))
             .collect::<Result<_>>()?;
+
         Ok(Self {
             requester,
             host,
@@ -138,6 +140,7 @@ impl Member {
             home.display()
         );
         fs::create_dir_all(&home).with_context(|| format!("cannot create {}", home.display()))?;
+
         let p2p_port = ports.free()?;
         let api_port = ports.free()?;
         let addresses =
@@ -147,6 +150,7 @@ impl Member {
             .chain(&ISOLATED)
             .map(|(key, it)| format!("--set {key}={it}"))
             .collect();
+
         let process = start_node(
             program,
             &home,

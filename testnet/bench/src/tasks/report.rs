@@ -81,6 +81,7 @@ impl TaskReport {
                 ]
             },
         );
+
         let mut lines = table(
             &["metric", "value", "unit", "ratio to baseline"],
             &[1, 3],

@@ -52,6 +52,7 @@ pub(super) fn run(bed: &Testbed, builds: &Builds, rows: u64) -> Result<TaskRepor
     bed.write("sqlite.wasm", &builds.module)?;
     bed.write("query.sql", sql(rows))?;
     bed.warm_up(&builds.module, &[], b"select 1;")?;
+
     let run_native = || {
         Timed::run(
             bed.command(&builds.native, "")
@@ -69,6 +70,7 @@ pub(super) fn run(bed: &Testbed, builds: &Builds, rows: u64) -> Result<TaskRepor
         native_s,
         "Build the native SQLite with .tools/wasi-programs.sh.",
     );
+
     for (_, verify) in VERIFY_MODES {
         let args = format!("run sqlite.wasm --input query.sql --remote --rerun --verify {verify}");
         let (seconds, stdout) = repeat(|| Timed::run(&mut bed.mesh30k(&args)))?;

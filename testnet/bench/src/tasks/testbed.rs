@@ -82,6 +82,7 @@ impl TestbedArgs {
             &folder.path,
             Size::new(nodes, nodes.min(VALIDATORS), agents)?,
         )?;
+
         let requester_key = layout
             .nodes
             .first()
@@ -103,11 +104,13 @@ impl TestbedArgs {
                 )?;
             }
         }
+
         let started_us = monotonic_us();
         let mut fleet = Fleet::start_in(&layout, &program, ResourceProfile::Dedicated)?;
         let ready = ready::wait(&mut fleet, &layout, &console, &stop, started_us)
             .context("the mesh failed to start")?;
         bonds::bond_hosts(&layout)?;
+
         let requester =
             ApiClient::new(&layout.nodes.first().context("no nodes")?.api_url()).as_owner()?;
         let hosts = ready

@@ -31,6 +31,7 @@ impl Timed {
             .stderr(Stdio::piped())
             .spawn();
         let child = child.with_context(|| format!("cannot start {command:?}"))?;
+
         let pid = child.id();
         let (output, seconds, peak_rss_kib) = thread::scope(|scope| {
             let sampler = scope.spawn(|| {
@@ -45,6 +46,7 @@ impl Timed {
                 sampler.join().unwrap_or(0),
             )
         });
+
         let output = output?;
         let stderr = String::from_utf8_lossy(&output.stderr);
         ensure!(

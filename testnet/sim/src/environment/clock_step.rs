@@ -21,6 +21,7 @@ pub(crate) fn steps_until(draws: Draws, start_us: i64, at_us: i64) -> Steps {
         if sample >= SHARE {
             continue;
         }
+
         let place = sample / SHARE;
         let when_us = number as i64 * WINDOW_US + (place * WINDOW_US as f64) as i64;
         if (start_us..=at_us).contains(&when_us) {

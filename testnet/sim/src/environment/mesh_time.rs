@@ -44,6 +44,7 @@ impl MeshTimeErrors {
             };
             median_error_us(&(first..first + SOURCES).map(source).collect::<Vec<_>>())
         };
+
         let validator =
             |node: u32| node_clock::error_us(Draws::new(seed, 5 << 40 | u64::from(node)));
         let mut errors_us: Vec<i64> = (0..SOURCES).map(validator).collect();
@@ -52,6 +53,7 @@ impl MeshTimeErrors {
         for hub in SOURCES..first_lead {
             errors_us.push(follow(&errors_us, hub, 0, false));
         }
+
         let lead_us = |lead: u32| {
             follow(
                 &errors_us,
@@ -69,6 +71,7 @@ impl MeshTimeErrors {
                 class_of(agent) == AgentClass::E,
             )
         };
+
         let own_hosts = if layout.has_host_per_agent {
             layout.hosts()
         } else {
@@ -89,6 +92,7 @@ impl MeshTimeErrors {
 fn median_error_us(clocks: &[(i64, ReplayedLink)]) -> i64 {
     let mut sources = TimeSources::new(NodeId(u64::MAX));
     sources.set_sources((0..clocks.len() as u64).map(NodeId).collect());
+
     let at = |now: TimeMs| MeshTimeUs(now.0 as i64 * 1_000);
     let mut now = TimeMs(0);
     while now.0 < MEASURED_MS {
@@ -100,11 +104,13 @@ fn median_error_us(clocks: &[(i64, ReplayedLink)]) -> i64 {
             let t4 = MeshTimeUs(there_us + path.return_us(there_us));
             sources.on_exchange(now, node, Some(Exchange { t1, t2, t3: t2, t4 }));
         }
+
         now = sources
             .next_due()
             .unwrap_or(TimeMs(MEASURED_MS))
             .max(now.plus_ms(1));
     }
+
     sources
         .median(now, at(now))
         .map_or(0, |median| round_us(median.estimate.offset_us))

@@ -101,6 +101,7 @@ impl Environment for SimEnvironment {
                 LastHop::Model(path, Queue::new(draws, agent.class, path.floor_us()))
             }
         };
+
         SimAgentEnvironment {
             draws,
             class: agent.class,
@@ -146,16 +147,19 @@ impl SimAgentEnvironment {
             }
             LastHop::Model(path, queue) => (path, queue),
         };
+
         let (out_us, back_us) = path.ways_us(at_us);
         let floor_us = if forward { out_us } else { back_us };
         let mut delay_us = floor_us + queue.delay_us(at_us, self.messages, forward);
         if queue.is_congested(at_us) {
             self.fault_log.note(Fault::Congestion, at_us);
         }
+
         if let Some(spike_us) = spike::spike_us(self.draws, self.class, self.messages) {
             self.fault_log.note(Fault::Spike, at_us);
             delay_us += spike_us;
         }
+
         let share = loss::share(self.class);
         if let Some(resend_us) = loss::resend_us(
             self.draws,
@@ -167,6 +171,7 @@ impl SimAgentEnvironment {
             self.fault_log.note(Fault::Loss, at_us);
             delay_us += resend_us;
         }
+
         delay_us as i64
     }
 }
@@ -197,20 +202,24 @@ impl AgentEnvironment for SimAgentEnvironment {
         if !self.faults.work {
             return (!self.is_dead(at_us)).then_some(0);
         }
+
         self.works += 1;
         let slower = slowdown::factor(self.draws, self.faults.slow_from_us, at_us);
         let usual_us = self.work.draw_us(self.works, kappa);
         if usual_us as f64 > 2.0 * kappa * self.work.median_us() {
             self.fault_log.note(Fault::SlowWork, at_us);
         }
+
         let mut work_us = (usual_us as f64 * slower) as i64;
         if !self.faults.hiccups {
             return Some(work_us);
         }
+
         if let Some(start_us) = cold_start::start_us(self.draws, self.class, self.works) {
             self.fault_log.note(Fault::ColdStart, at_us);
             work_us += start_us as i64;
         }
+
         let paused_us = pause::during_us(self.draws, at_us, work_us);
         if paused_us > 0 {
             self.fault_log.note(Fault::Pause, at_us);

@@ -58,6 +58,7 @@ impl Invariant for Acks {
                     .below
                     .entry(parent)
                     .or_default();
+
                 // Keep the maximum, because a node's replacement after a crash may report fewer
                 // results.
                 let reported = below.entry(fold.from).or_default();

@@ -53,6 +53,7 @@ impl Invariant for Budget {
                     let account = self.leads.entry(*lead).or_default();
                     let share = u64::from(*agents) * self.ppm;
                     account.earned += share;
+
                     // Round a non-zero capacity up to one standby, so that a small cluster can
                     // still hedge occasionally.
                     let most = if share == 0 {
@@ -69,11 +70,13 @@ impl Invariant for Budget {
                 account.spent += PPM;
                 let of_event = account.events.entry(event).or_default();
                 *of_event += PPM;
+
                 let over =
                     *of_event > account.most || account.spent > account.earned + account.most;
                 if !over {
                     return None;
                 }
+
                 let now = *of_event / PPM;
                 let all = account.spent / PPM;
                 Some(format!(

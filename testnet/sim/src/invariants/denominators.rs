@@ -37,6 +37,7 @@ impl Invariant for Denominators {
                 if fold.from == Scope::Global {
                     *published = Some(enrolled);
                 }
+
                 let states = fold.tally.sum(|c| c.released)
                     + fold.tally.sum(|c| c.conflict)
                     + fold.tally.sum(|c| c.transit);
@@ -46,6 +47,7 @@ impl Invariant for Denominators {
                         fold.from
                     ));
                 }
+
                 let meant = *below.get(&fold.from)?;
                 (enrolled < meant).then(|| {
                     format!(

@@ -42,6 +42,7 @@ pub(crate) fn environment(
         None if replayed => Some(Arc::new(Replay::embedded()?)),
         None => None,
     };
+
     let middle = plans
         .get(plans.len() / 2)
         .filter(|_| config.scenario == Scenario::Slowdown);
@@ -52,6 +53,7 @@ pub(crate) fn environment(
         slow_from_us: middle.map(|plan| plan.target_us - SLOWER_BEFORE_US),
         work: !config.at_once,
     };
+
     let has_time_services = config.scenario != Scenario::Hubs;
     Ok(SimEnvironment {
         seed: config.seed,
@@ -88,6 +90,7 @@ impl<'a> World<'a> {
         let target_p = config.target_p.unwrap_or(kind.usual_p());
         let params = kind.params(target_p);
         let environment = environment(config, plans)?;
+
         let error =
             |machine: Machine| node_clock::error_us(Draws::new(config.seed, machine.owner()));
         let lie = |lead| match config.scenario {
@@ -109,6 +112,7 @@ impl<'a> World<'a> {
                 hosts_us: Vec::new(),
             }
         };
+
         let anchor = NodeId(1);
         let mut world = World {
             config,
@@ -152,6 +156,7 @@ impl<'a> World<'a> {
             steps: 0,
             trace: Trace::new(),
         };
+
         for (host, error_us) in world.hosts.iter_mut().zip(errors.hosts_us) {
             host.set_mesh_offset_us(error_us);
         }

@@ -36,6 +36,7 @@ impl Members {
             here: vec![true; config.agents as usize],
             rostered: Vec::new(),
         };
+
         if config.scenario.is_replayed() {
             let churn = Churn::embedded()?;
             let span_us = plans.last().map_or(0, |plan| plan.target_us - START_US);
@@ -47,6 +48,7 @@ impl Members {
                     .extend(sessions.into_iter().map(|(from, to)| (agent, from, to)));
             }
         }
+
         members.rostered.clone_from(&members.here);
         Ok(members)
     }

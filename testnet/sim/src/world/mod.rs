@@ -102,6 +102,7 @@ pub(crate) fn run(
     let plans = schedule::waves(config, START_US)?;
     let mut world = World::new(config, kind, &plans)?;
     let end_us = world.drive(progress);
+
     let steps = world.steps;
     let trace_hash = world.trace.hex();
     let violations = world.watch.into_violations();
@@ -149,11 +150,13 @@ impl World<'_> {
             self.event_queue
                 .push(plan.target_us - ahead_us, SimEvent::Dispatch(index as u32));
         }
+
         let end_us = self.plans.last().map_or(START_US, |plan| plan.target_us) + CLOSING_US + 1;
         let mut notified = 0;
         while let Some((at_us, happening)) = self.event_queue.pop(end_us) {
             self.now_us = at_us;
             self.happen(happening);
+
             let counted = self.gathered.per_wave.len() as u32;
             if counted > notified {
                 notified = counted;
@@ -165,6 +168,7 @@ impl World<'_> {
 
     fn happen(&mut self, happening: SimEvent) {
         self.steps += 1;
+
         match happening {
             SimEvent::Wake(machine) => {
                 if self.wakes.take_due(machine, self.now_us) {

@@ -49,6 +49,7 @@ impl World<'_> {
                         .event_queue
                         .push(end_us, SimEvent::Down(machine, Box::new(message)));
                 }
+
                 let now = self.mesh_now(machine);
                 let target = &mut self.leads[lead as usize];
                 let actions = match &message {
@@ -81,6 +82,7 @@ impl World<'_> {
                     children: &children,
                     effects: event.effects,
                 });
+
                 if self.config.injected_bug == Some(InjectedBug::ForgottenCluster) {
                     enrolments.pop();
                 }
@@ -112,6 +114,7 @@ impl World<'_> {
                 .event_queue
                 .push(*until_us, SimEvent::Up(machine, message));
         }
+
         self.trace.message(self.now_us, machine, 2);
         let now = self.mesh_now(machine);
         if let UpMessage::Aggregate(fold) | UpMessage::Progress(fold) = &message {
@@ -123,6 +126,7 @@ impl World<'_> {
                 cascades.delivered(fold.from, self.now_us);
             }
         }
+
         let parent = match machine {
             Machine::Coordinator(sector) => &mut self.coordinators[sector as usize],
             _ => &mut self.orchestrator,
@@ -143,6 +147,7 @@ impl World<'_> {
         if let Some(end_us) = self.stalled_until_us(lead, self.now_us) {
             return self.event_queue.push(end_us, SimEvent::ToLead(lead, reply));
         }
+
         let machine = Machine::Lead(lead);
         let now = self.mesh_now(machine);
         let scope = self.scope_of(machine);
@@ -151,12 +156,14 @@ impl World<'_> {
             if let (Some(cascades), AnswerBody::Armed { .. }) = (&mut self.cascades, &answer.body) {
                 cascades.heard(position(answer.agent), self.now_us);
             }
+
             let (AnswerBody::Released { event, .. } | AnswerBody::Conflict { event, .. }) =
                 answer.body
             else {
                 continue;
             };
             has_results = true;
+
             // A cluster lead may reject answers from agents that have left its roster.
             let counts = self.knows(answer.agent) && self.knows(answer.slot);
             if let Some(wave) = self.waves.get(&event)
@@ -171,12 +178,14 @@ impl World<'_> {
                 });
             }
         }
+
         if has_results
             && self.config.injected_bug == Some(InjectedBug::LostAck)
             && lead.is_multiple_of(4)
         {
             return;
         }
+
         let actions = self.leads[lead as usize].on_reply(now, &reply);
         self.lead_actions(lead, actions);
     }
@@ -265,6 +274,7 @@ impl World<'_> {
                 cascades.folded(fold.from, self.now_us, fold.tally.sum(|c| c.released));
             }
         }
+
         let (to, link) = match (from, message) {
             (Machine::Orchestrator, UpMessage::Aggregate(fold)) => {
                 if let Some(wave) = self.waves.get_mut(&fold.event) {
@@ -346,6 +356,7 @@ impl World<'_> {
     pub(super) fn kill(&mut self, sector: u32) {
         /// Time for leases to expire and the sector's Raft group to elect a leader.
         const FAILOVER_US: i64 = 1_000_000;
+
         let now = self.mesh_now(Machine::Coordinator(sector));
         let dead: &mut ParentMachine = &mut self.coordinators[sector as usize];
         let mut backup = ParentMachine::new(Scope::Sector(SectorId(sector)), dead.params());
@@ -353,6 +364,7 @@ impl World<'_> {
             // Discard the actions, because the old coordinator has already sent them.
             let _sent = backup.on_prepare(now, prepare, enrolments);
         }
+
         *dead = backup;
         self.failover_until_us
             .insert(sector, self.now_us + FAILOVER_US);

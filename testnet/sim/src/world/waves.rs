@@ -42,6 +42,7 @@ impl World<'_> {
         let target = MeshTimeUs(plan.target_us);
         let now = MeshTimeUs(self.now_us);
         let strategy = self.kind.of_event();
+
         let ask = PlanInputs {
             target: None,
             confidence_ppm: DEFAULT_CONFIDENCE_PPM,
@@ -56,6 +57,7 @@ impl World<'_> {
             .orchestrator
             .plan(now, &ask)
             .map_or(0, |plan| plan.needs_us);
+
         let event = self.signed_event(index, strategy);
         let id = event.event.id;
         let mut slots = vec![Slot::default(); self.config.agents as usize];
@@ -73,9 +75,11 @@ impl World<'_> {
             fold: None,
         };
         self.waves.insert(id, wave);
+
         self.event_queue
             .push(plan.target_us + CLOSING_US, SimEvent::Close(id));
         self.schedule_coordinator_crash(index);
+
         let enrolments = self.sector_enrolments();
         let children: Vec<(Scope, u32)> = enrolments
             .iter()
@@ -90,6 +94,7 @@ impl World<'_> {
         if let Some(cascades) = &mut self.cascades {
             cascades.sent(self.now_us, self.config.agents);
         }
+
         let prepare = Prepare {
             deadline: event.event.deadline,
             event,
@@ -110,6 +115,7 @@ impl World<'_> {
             ]
             .concat(),
         );
+
         let event = Event {
             id: EventId::new(target, nonce.as_bytes()),
             origin: key.public(),
@@ -193,6 +199,7 @@ impl World<'_> {
         };
         let error_us = self.lead_errors_us[lead as usize].abs() + correction_us;
         let scope = self.scope_of(Machine::Lead(lead));
+
         let Some(wave) = self.waves.get_mut(&prepare.event) else {
             return;
         };
@@ -203,6 +210,7 @@ impl World<'_> {
             {
                 entry.target = entry.target.minus_us(40_000);
             }
+
             let stands_by = entry.slot != entry.agent;
             // A standby duplicates work only if the primary agent also received a prepare message.
             let asked = wave
@@ -216,6 +224,7 @@ impl World<'_> {
                     lead: scope,
                 });
             }
+
             let host = self.layout.host_of(position(entry.agent)) as usize;
             let offset_us = self
                 .hosts
@@ -225,6 +234,7 @@ impl World<'_> {
                 .model()
                 .clock_of(entry.agent, mesh_now);
             let bound_us = clock.map_or(0, |clock| clock.bound_us as i64) + error_us;
+
             let Some(slot) = wave.slot_mut(entry.slot) else {
                 continue;
             };
@@ -233,6 +243,7 @@ impl World<'_> {
                 slot.standby_bound_us = bound_us;
                 continue;
             }
+
             slot.sent_us = slot.sent_us.or(Some(now_us));
             slot.promised_us =
                 self.leads[lead as usize].promised_work_us(prepare.event, entry.agent);
@@ -254,6 +265,7 @@ impl World<'_> {
         let host = self.layout.host_of(position(record.agent)) as usize;
         let agent_env = self.hosts.get(host).and_then(|h| h.agent_env(record.agent));
         let set_us = agent_env.and_then(|a| a.last_step_us(record.target.0));
+
         let Some(wave) = self.waves.get_mut(&record.event) else {
             return;
         };
@@ -262,6 +274,7 @@ impl World<'_> {
         if let Some(cascades) = &mut self.cascades {
             cascades.received(position(record.agent), record.received_us);
         }
+
         let (Some(error_us), Some(slot)) = (record.release_error_us(), wave.slot_mut(of)) else {
             return;
         };
@@ -273,6 +286,7 @@ impl World<'_> {
             slot.standby_bound_us
         };
         let bound_us = held.then_some(bound_us);
+
         let fact = Fact::Released {
             event: record.event,
             agent: record.agent,
@@ -281,6 +295,7 @@ impl World<'_> {
             bound_us,
         };
         self.watch.see(&fact);
+
         if self.config.injected_bug == Some(InjectedBug::SecondRelease)
             && record.agent.0.is_multiple_of(11)
         {
@@ -296,10 +311,12 @@ impl World<'_> {
         for events in self.backup_events.values_mut() {
             events.retain(|(prepare, _)| prepare.event.event.id != event);
         }
+
         self.watch.see(&Fact::Closed {
             event,
             enrolled: wave.enrolled,
         });
+
         let mut counts = Counts::default();
         for (agent, mut result) in wave.results(self.kind) {
             let (dead, gone) = self.fate(agent, wave.plan.target_us);
@@ -315,6 +332,7 @@ impl World<'_> {
                 self.gathered.miss(miss);
             }
         }
+
         if let Some(fold) = &wave.fold {
             self.gathered.acked += u64::from(fold.tally.sum(|c| c.released));
             self.gathered.grades.add_folded(&fold.tally);
@@ -330,6 +348,7 @@ impl World<'_> {
         let Some(mut cascades) = self.cascades.take() else {
             return;
         };
+
         let enrolled = (0..self.config.agents).filter(|agent| wave.slots[*agent as usize].enrolled);
         let alive =
             enrolled.filter(|agent| self.fate(*agent, wave.plan.target_us) == (false, false));
@@ -367,6 +386,7 @@ impl World<'_> {
         let id = AgentId(u64::from(agent) + 1);
         let agent_env = self.hosts[self.layout.host_of(agent) as usize].agent_env(id);
         let set_us = agent_env.and_then(|a| a.last_step_us(target_us));
+
         let circumstances = MissContext {
             strategy: self.kind.of_event(),
             target_us,
@@ -377,6 +397,7 @@ impl World<'_> {
             fault: agent_env.and_then(|a| a.fault(from_us, target_us + CLOSING_US)),
             clock_set: set_us.is_some_and(|at| target_us - at < RELEARN_US),
         };
+
         Miss {
             wave: wave.index,
             agent: id.0,
@@ -407,11 +428,13 @@ impl World<'_> {
         use crate::environment::lead_stall::LENGTH_US;
         let index = self.plans.partition_point(|plan| plan.target_us < at_us);
         let target_us = self.plans.get(index)?.target_us;
+
         let draws = self.node_draws(Machine::Lead(lead));
         let sample = draws.unit(Label::LeadStall, 1 << 40 | index as u64);
         if sample >= STALLED_SHARE {
             return None;
         }
+
         let begin_us =
             target_us - STALL_BEFORE_US - (sample / STALLED_SHARE * STALL_SPREAD_US) as i64;
         (begin_us.max(START_US)..begin_us + LENGTH_US)

@@ -36,6 +36,7 @@ pub(super) fn bins(errors: &ErrorHistogram, reach_ms: f64) -> Vec<Bin> {
         }
         low_us = high_us;
     }
+
     bins.sort_by(|a, b| a.from_ms.total_cmp(&b.from_ms));
     bins
 }

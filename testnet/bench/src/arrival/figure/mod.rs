@@ -35,6 +35,7 @@ pub fn figure(report: &ArrivalReport, scenario: Scenario) -> String {
     let print = footnote(report, &rows);
     let height =
         ridges::ground(rows.len()).max(least) + FOOT + LINE * (print.len() - 1) as f64 + MARGIN;
+
     let title = format!(
         "{} emulated agents, one target time T",
         grouped(u64::from(report.agents))
@@ -42,6 +43,7 @@ pub fn figure(report: &ArrivalReport, scenario: Scenario) -> String {
     let description =
         format!("Histogram of release errors by strategy in the {scenario} scenario.");
     let mut svg = Svg::new(WIDTH, height, style::STYLE, &title, &description);
+
     svg.rect("page", (0.5, 0.5), (WIDTH - 1.0, height - 1.0), 10.0);
     svg.text("ink bold", (36.0, 44.0), 24.0, Anchor::Start, &title);
     let what = format!(
@@ -54,6 +56,7 @@ pub fn figure(report: &ArrivalReport, scenario: Scenario) -> String {
         means(scenario)
     );
     svg.text("soft", (36.0, 66.0), 13.0, Anchor::Start, &what);
+
     let ground = ridges::draw(&mut svg, &rows).max(least);
     if let Some(best) = rows.last() {
         zoom::draw(&mut svg, best, (SIDE_X, 104.0), (SIDE_WIDTH, 150.0));
@@ -66,6 +69,7 @@ pub fn figure(report: &ArrivalReport, scenario: Scenario) -> String {
             (SIDE_WIDTH, ground - 336.0),
         );
     }
+
     for (index, line) in print.iter().enumerate() {
         let class = if index > 0 { "soft code" } else { "soft" };
         svg.text(

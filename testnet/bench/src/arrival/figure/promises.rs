@@ -27,6 +27,7 @@ pub(super) fn draw(
         Anchor::Start,
         "Observed vs. target",
     );
+
     let steps: Vec<f64> = (0..=60)
         .map(|step| 1.0 - 0.6 * 10_f64.powf(-f64::from(step) * 0.053))
         .collect();
@@ -42,6 +43,7 @@ pub(super) fn draw(
         &[(across.at(LOW), up.at(LOW)), (across.at(HIGH), up.at(HIGH))],
         false,
     );
+
     svg.line("rule", (x, y + height), (x + width, y + height));
     svg.line("rule", (x, y), (x, y + height));
     for (p, label) in TICKS {
@@ -60,6 +62,7 @@ pub(super) fn draw(
         svg.line("tick", (x - 5.0, up.at(p)), (x, up.at(p)));
         svg.text("soft", (x - 8.0, up.at(p) + 4.0), 12.0, Anchor::End, label);
     }
+
     let mut scenarios: Vec<&str> = points.iter().map(|point| point.scenario.as_str()).collect();
     scenarios.dedup();
     // Draw the larger rings first, so that a dot at the same position stays visible.
@@ -74,10 +77,12 @@ pub(super) fn draw(
                 svg.circle(class, (across.at(point.wanted), up.at(kept)), radius);
             }
         }
+
         let line = y + 14.0 + 19.0 * index as f64;
         svg.circle(class, (x + 14.0, line - 4.0), radius);
         svg.text("soft", (x + 25.0, line), 12.0, Anchor::Start, scenario);
     }
+
     svg.text(
         "soft",
         (x + width, y + height + 37.0),

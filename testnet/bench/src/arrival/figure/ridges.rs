@@ -32,6 +32,7 @@ pub(super) fn draw(svg: &mut Svg, rows: &[&Row]) -> f64 {
         (axis.at(10.0) - axis.at(-10.0), ground - TOP),
         0.0,
     );
+
     let drawn: Vec<_> = rows
         .iter()
         .map(|row| (row, bins(&row.errors(), REACH_MS)))
@@ -45,6 +46,7 @@ pub(super) fn draw(svg: &mut Svg, rows: &[&Row]) -> f64 {
         let points = outline(bins, row.enrolled(), &axis, base, (PEAK, top));
         svg.path(row.strategy.name(), &points, true);
         svg.line("rule", (LEFT, base), (RIGHT, base));
+
         let (name, does) = words(row.strategy);
         svg.text(
             "ink bold",
@@ -54,6 +56,7 @@ pub(super) fn draw(svg: &mut Svg, rows: &[&Row]) -> f64 {
             name,
         );
         svg.text("soft", (LEFT, base - ROW + 42.0), 12.0, Anchor::Start, does);
+
         let inside: u64 = bins.iter().map(|bin| bin.count).sum();
         let outside = 1.0 - inside as f64 / row.enrolled().max(1) as f64;
         let share = format!("{} %", percent(row.median.within_10ms));
@@ -80,6 +83,7 @@ pub(super) fn draw(svg: &mut Svg, rows: &[&Row]) -> f64 {
             &outside,
         );
     }
+
     svg.line("zero", (axis.at(0.0), TOP - 4.0), (axis.at(0.0), ground));
     svg.text(
         "ink bold",
@@ -88,6 +92,7 @@ pub(super) fn draw(svg: &mut Svg, rows: &[&Row]) -> f64 {
         Anchor::Middle,
         "T",
     );
+
     for ms in TICKS_MS {
         let x = axis.at(f64::from(ms));
         svg.line("tick", (x, ground), (x, ground + 5.0));
@@ -98,6 +103,7 @@ pub(super) fn draw(svg: &mut Svg, rows: &[&Row]) -> f64 {
         };
         svg.text("soft", (x, ground + 19.0), 12.0, Anchor::Middle, &label);
     }
+
     let what =
         "release time in ms after T (linear near T, logarithmic beyond ±1 ms; area = fraction)";
     svg.text(

@@ -21,6 +21,7 @@ pub(super) fn draw(svg: &mut Svg, row: &Row, (x, y): (f64, f64), (width, height)
         &format!("{}, ±10 ms", words(row.strategy).0),
     );
     svg.rect("band", (x, y), (width, height), 0.0);
+
     let bins = bins(&row.errors(), REACH_MS);
     let enrolled = row.enrolled();
     let top = peak(&bins, enrolled, &axis);
@@ -29,6 +30,7 @@ pub(super) fn draw(svg: &mut Svg, row: &Row, (x, y): (f64, f64), (width, height)
         &outline(&bins, enrolled, &axis, ground, (height - 8.0, top)),
         true,
     );
+
     svg.line("zero", (axis.at(0.0), y), (axis.at(0.0), ground));
     svg.line("rule", (x, ground), (x + width, ground));
     for ms in [-10, -5, 0, 5, 10] {
@@ -41,6 +43,7 @@ pub(super) fn draw(svg: &mut Svg, row: &Row, (x, y): (f64, f64), (width, height)
         };
         svg.text("soft", (at, ground + 19.0), 12.0, Anchor::Middle, &label);
     }
+
     let samples = [
         ("median", row.median.median_abs_us),
         ("95 % in", row.median.width95_us),

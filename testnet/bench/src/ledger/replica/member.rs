@@ -90,6 +90,7 @@ pub fn run(part: &MemberConfig) -> Result<()> {
             group,
             number: part.number,
         };
+
         let routes = Router::new()
             .route("/v3/kv/put", post(put))
             .route("/v3/maintenance/status", post(status));
@@ -135,6 +136,7 @@ async fn join(part: &MemberConfig, control: Control) -> Result<Group<RaftRuntime
                 .collect(),
         )?;
     }
+
     let members: BTreeSet<u64> = nodes.iter().map(|node| node.id.0).collect();
     let context = ChainContext {
         chain: ChainId::new("bench-log")?,
@@ -142,6 +144,7 @@ async fn join(part: &MemberConfig, control: Control) -> Result<Group<RaftRuntime
     };
     let voters = nodes.iter().map(|node| (node.id.0, node.host_key));
     let electorate = Electorate::fixed(context, SecretKey::from_seed(seed(part.number)), voters);
+
     let roster = SharedRoster::default();
     roster.store(Roster::default().with(&TopologyChanges {
         nodes,
@@ -153,6 +156,7 @@ async fn join(part: &MemberConfig, control: Control) -> Result<Group<RaftRuntime
         control,
         roster,
     );
+
     let groups = groups.of(NodeId(u64::from(part.number)))?;
     let config = groups.preset(GroupId::global(0, 0));
     let group = groups
@@ -201,6 +205,7 @@ async fn put(
         key: read(&body.key)?,
         value: read(&body.value)?,
     };
+
     let revision = gateway
         .put_queue
         .put(put)

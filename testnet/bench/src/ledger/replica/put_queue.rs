@@ -65,6 +65,7 @@ async fn order(mut waiting: mpsc::Receiver<Waiting>, group: Group<RaftRuntime>) 
         if waiting.recv_many(&mut gathered, ENTRY_PUTS_MAX).await == 0 {
             return;
         }
+
         let group = group.clone();
         tokio::spawn(async move {
             let (puts, waiting): (Vec<Put>, Vec<_>) =
@@ -74,6 +75,7 @@ async fn order(mut waiting: mpsc::Receiver<Waiting>, group: Group<RaftRuntime>) 
                 Err(error) => return tracing::error!(%error, "cannot encode puts"),
             };
             drop(place);
+
             let revision = match proposed {
                 Ok(proposed) => Ok(proposed
                     .response

@@ -73,6 +73,7 @@ impl SubscribersArgs {
             std::thread::available_parallelism()?.get() as f64,
             "",
         );
+
         for &scenario in &self.scenarios {
             let (title, counts) = match scenario {
                 Scenario::Sdk => ("SDK processes", vec![self.programs]),
@@ -121,6 +122,7 @@ impl SubscribersArgs {
             ("nodes", cpu_time(&node_pids)?, node_pids),
             ("clients", cpu_time(&client_pids)?, client_pids),
         ];
+
         // The default lead time assumes that each member has its own cores on which to start
         // processes.
         let options = if scenario == Scenario::Plain {
@@ -133,6 +135,7 @@ impl SubscribersArgs {
             .map(|_| Round::run(&mesh, options, &files.log, &names))
             .collect::<Result<Vec<_>>>()?;
         let elapsed = began.elapsed();
+
         round::summarise(&rounds, report);
         for (role, cpu_before, pids) in roles {
             let cores = cpu_time(&pids)?
@@ -190,6 +193,7 @@ fn attach(
     };
     let client = files.client.display().to_string();
     let log = files.log.display().to_string();
+
     let mut clients = Vec::new();
     for (names, member) in names.chunks(per_process).zip(members.iter().cycle()) {
         let name = names.first().context("a group is empty")?.as_str();
@@ -214,6 +218,7 @@ fn attach(
         arguments.extend(names.iter().map(String::as_str));
         clients.push(member.spawn(name, program, &arguments)?);
     }
+
     let began = now();
     for client in &mut clients {
         while !fs::read_to_string(client.log())?.contains("until Ctrl-C") {

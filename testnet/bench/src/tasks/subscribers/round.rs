@@ -65,11 +65,13 @@ impl Round {
             .output()?;
         let sent: Broadcast = serde_json::from_slice(&output.stdout)
             .with_context(|| format!("an event has no report: {output:?}"))?;
+
         let text = String::from_utf8(
             mesh.requester
                 .run(&format!("event show {}", sent.event))?
                 .stdout,
         )?;
+
         mesh.stop.pause(LOG_DELAY)?;
         let actions = parse_log(&fs::read_to_string(log)?, &sent.event.to_string())?;
         Self::compare(&sent, &text, &actions, names)
@@ -93,12 +95,14 @@ impl Round {
             .values()
             .filter_map(|action| action.prepared_us)
             .max();
+
         let mut round = Self {
             agents: names.len(),
             lead_us: sent.at_us - sent.plan.now_us,
             prepare_us: last_prepared_us.map(|prepared_us| prepared_us - sent.plan.now_us),
             ..Self::default()
         };
+
         for name in names {
             let row = rows
                 .get(name)
@@ -115,6 +119,7 @@ impl Round {
                 );
                 continue;
             };
+
             let error_us = action.acted_us - sent.at_us;
             let is_denied = !row.has_acted()
                 && row
@@ -134,12 +139,14 @@ impl Round {
                 );
                 round.unnamed += 1;
             }
+
             round.errors_us.push(error_us);
             round.differences.extend(
                 row.start_error_us
                     .map(|us| Duration::from_micros(us.abs_diff(error_us))),
             );
         }
+
         ensure!(
             !round.errors_us.is_empty(),
             "no agent acted; the first row is {:?}",
@@ -197,6 +204,7 @@ pub(super) fn summarise(rounds: &[Round], report: &mut TaskReport) {
         .copied()
         .collect();
     errors_us.sort_unstable();
+
     let times_us = [
         (
             "lead time, shortest",
@@ -226,6 +234,7 @@ pub(super) fn summarise(rounds: &[Round], report: &mut TaskReport) {
             report.add(format!("  {name}"), time_us as f64 / 1e3, "ms");
         }
     }
+
     let shares = || rounds.iter().map(Round::on_time_percent);
     report.add(
         "  within 10 ms of T, median event",
@@ -237,6 +246,7 @@ pub(super) fn summarise(rounds: &[Round], report: &mut TaskReport) {
         shares().fold(100.0, f64::min),
         "%",
     );
+
     let missing: usize = rounds
         .iter()
         .map(|round| round.agents - round.errors_us.len())
@@ -248,6 +258,7 @@ pub(super) fn summarise(rounds: &[Round], report: &mut TaskReport) {
         unnamed as f64,
         "",
     );
+
     let differences = LatencyStats::of(
         rounds
             .iter()
