@@ -96,6 +96,7 @@ fn claimed(any: &NodeDir) -> Result<Vec<(NodeDir, Claim)>> {
     let Some(parent) = any.path().parent().filter(|parent| parent.is_dir()) else {
         return Ok(Vec::new());
     };
+
     let mut found = Vec::new();
     for entry in fs::read_dir(parent).with_context(|| format!("listing {}", parent.display()))? {
         let path = entry?.path();
@@ -105,6 +106,7 @@ fn claimed(any: &NodeDir) -> Result<Vec<(NodeDir, Claim)>> {
             found.extend(Claim::of(&folder)?.map(|claim| (folder, claim)));
         }
     }
+
     found.sort_by(|(left, _), (right, _)| left.path().cmp(right.path()));
     Ok(found)
 }
@@ -132,9 +134,12 @@ pub(crate) fn choose(
     }) {
         return Ok((folder.clone(), None));
     }
+
     if create(usual, invitation)?.machine.is_this() {
         return Ok((usual.clone(), None));
     }
+
+    // Another machine has the usual directory, so name this one after the host.
     let host = &Machine::this().name;
     for name in
         once(host.to_string()).chain((2..=NAMESAKES_MAX).map(|number| format!("{host}-{number}")))
@@ -178,13 +183,17 @@ fn create(folder: &NodeDir, invitation: Option<PublicKey>) -> Result<Claim> {
     if let Some(claim) = Claim::of(folder)? {
         return Ok(claim);
     }
+
     let dir = folder.path();
     let made = DirBuilder::new().recursive(true).mode(0o700).create(dir);
     made.with_context(|| format!("creating directory {} failed", dir.display()))?;
+
     let claim = Claim::new(folder, invitation);
     let path = dir.join(FILE);
     match mesh30k_files::create(&path, &serde_json::to_vec_pretty(&claim)?, Access::Shared) {
         Ok(()) => Ok(claim),
+
+        // Another machine that shares the home directory created its claim first.
         Err(error) if error.kind() == ErrorKind::AlreadyExists => Claim::of(folder)?
             .with_context(|| format!("another machine is creating {}; try again", path.display())),
         Err(error) => Err(error).with_context(|| format!("writing {}", path.display())),
@@ -221,6 +230,7 @@ pub(crate) fn is_served_here(folder: &NodeDir) -> Result<bool> {
 pub(crate) fn take(folder: &NodeDir, invitation: Option<PublicKey>) -> Result<Option<Finding>> {
     let before = create(folder, invitation)?;
     check(folder)?;
+
     // The identifiers change over time, so keep them current.
     let claim = Claim::new(folder, invitation.or(before.invitation));
     if claim != before {
@@ -229,6 +239,7 @@ pub(crate) fn take(folder: &NodeDir, invitation: Option<PublicKey>) -> Result<Op
             &serde_json::to_string_pretty(&claim)?,
         )?;
     }
+
     let cause = format!(
         "this node last ran on another machine ({}), and now belongs to this one",
         before.machine.name

@@ -29,16 +29,19 @@ pub(crate) fn repair(folder: &NodeDir) -> Result<()> {
     if is_foreign || (data_format::inspect(dir)? == State::Current && !folder.has_spare_copies()) {
         return Ok(());
     }
+
     let lock = match datadir::lock(dir) {
         Err(DataDirError::InUse { .. }) => return Ok(()),
         lock => lock?,
     };
     let state = data_format::inspect(dir)?;
+
     // A migration needs intact files. Once it has begun, they must not be compared with their old
     // copies.
     if state != State::Interrupted && folder.has_spare_copies() {
         repair_files(dir)?;
     }
+
     // Otherwise the node repairs its store when it starts.
     if matches!(state, State::Older { .. }) {
         drop(Store::open(dir)?);

@@ -136,6 +136,7 @@ impl ExitCode {
         if cause.is::<StoppedError>() || cause.is::<crate::failover::UnresponsiveError>() {
             return Some(Self::Unreachable);
         }
+
         if cause.is::<RefusedError>()
             || matches!(
                 cause.downcast_ref(),
@@ -150,9 +151,11 @@ impl ExitCode {
         {
             return Some(Self::Refused);
         }
+
         if let Some(error) = cause.downcast_ref::<ClientError>() {
             return Self::of_client(error);
         }
+
         // Match `#[error(transparent)]` variants explicitly. Their wrapped errors do not appear in
         // the chain of causes.
         if let Some(error) = cause.downcast_ref::<WalletError>() {

@@ -25,6 +25,7 @@ pub(crate) fn fetch(url: &str, bytes_max: u64, timeout: Duration) -> Result<Vec<
     let is_proxied = config
         .proxy()
         .is_some_and(|proxy| url.parse().is_ok_and(|uri| !proxy.is_no_proxy(&uri)));
+
     let answer = ureq::Agent::from(config).get(url).call();
     let bytes = answer.and_then(|mut answer| {
         answer
@@ -33,6 +34,7 @@ pub(crate) fn fetch(url: &str, bytes_max: u64, timeout: Duration) -> Result<Vec<
             .limit(bytes_max)
             .read_to_vec()
     });
+
     let proxy = if is_proxied { proxy_variable() } else { None };
     bytes.map_err(|error| anyhow!("{url} {}", failure(&error, proxy)))
 }
@@ -46,6 +48,7 @@ pub(crate) fn failure(error: &ureq::Error, proxy: Option<&str>) -> String {
         error,
         Error::Tls(_) | Error::Rustls(_) | Error::RequireHttpsOnly(_)
     ) || matches!(error, Error::Io(io) if io.kind() == ErrorKind::InvalidData);
+
     match (error, proxy) {
         (Error::StatusCode(511), _) => {
             "is behind a captive portal; sign in to this network in a browser".to_owned()

@@ -55,9 +55,11 @@ pub(crate) fn read_text(path: &Path, bytes_max: u64) -> Result<String> {
         }
         read => read.with_context(|| format!("cannot read {shown}"))?,
     };
+
     if text.len() as u64 > bytes_max {
         return Err(UsageError(format!("{shown} has more than {bytes_max} bytes")).into());
     }
+
     match text.strip_prefix('\u{feff}') {
         Some(unmarked) => Ok(unmarked.to_owned()),
         None => Ok(text),
@@ -143,6 +145,7 @@ pub(crate) fn create_with<T>(
         out.flush().with_context(writing)?;
         Ok(filled)
     };
+
     if is_stream(path) {
         let stream = if is_stdout(path) {
             ByteStream::stdout(Escapes::Shown)
@@ -153,6 +156,7 @@ pub(crate) fn create_with<T>(
                 .map(|file| ByteStream::new(file, Escapes::Shown))
         };
         let mut stream = stream.with_context(writing)?;
+
         let refusal = "this output contains secret keys and is not shown on a terminal; redirect \
             it, or name a file";
         ensure!(
@@ -161,6 +165,7 @@ pub(crate) fn create_with<T>(
         );
         return write(&mut stream);
     }
+
     let atomic = AtomicFile::begin(path, access).with_context(writing)?;
     let filled = write(&mut atomic.file())?;
     atomic.create().with_context(writing)?;

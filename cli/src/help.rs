@@ -122,6 +122,7 @@ fn uses_option(command: &Command, example: &str, test: fn(&Arg) -> bool) -> bool
 fn grouped(command: Command) -> Command {
     let header = command.get_styles().get_header();
     let literal = command.get_styles().get_literal();
+
     let mut list = String::new();
     for (title, names) in GROUPS {
         list.push_str(&format!("{header}{title}:{header:#}\n"));
@@ -137,6 +138,7 @@ fn grouped(command: Command) -> Command {
         }
         list.push('\n');
     }
+
     let template = format!(
         "{{about}}\n\n{{usage-heading}} {{usage}}\n\n{list}{header}Options:{header:#}\n{{options}}{{after-help}}"
     );

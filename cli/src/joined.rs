@@ -214,11 +214,13 @@ impl JoinedNode {
         if records.iter().any(Record::is_own) {
             records.retain(Record::is_own);
         }
+
         let nodes = records
             .into_iter()
             .filter(Record::is_within_reach)
             .map(|record| record.node);
         let (temporary, permanent): (Vec<_>, Vec<_>) = nodes.partition(|node| node.is_temporary);
+
         // Tasks end with the node that holds them, so a temporary node does not displace a running
         // one.
         let is_running = permanent
@@ -245,6 +247,7 @@ impl JoinedNode {
         let dir = data_home()?.join(RECORDS);
         fs::create_dir_all(&dir).with_context(|| format!("creating {}", dir.display()))?;
         let file = record_file(&self.folder)?;
+
         // The old record may be damaged. It stays until it is replaced, so that a crash here does
         // not lose the node.
         let earlier =
@@ -252,6 +255,7 @@ impl JoinedNode {
         let sequence = earlier
             .first()
             .map_or(0, |newest| newest.sequence.saturating_add(1));
+
         let record = Record {
             node: self.clone(),
             machine: Some(Machine::this().clone()),
@@ -259,6 +263,7 @@ impl JoinedNode {
             file,
         };
         replace(&record.file, &serde_json::to_string_pretty(&record)?)?;
+
         let (replaced, kept): (Vec<_>, Vec<_>) = earlier
             .into_iter()
             .partition(|other| other.is_replaced_by(self));
@@ -308,11 +313,13 @@ impl NodePlace {
             data_format::check(&config.with_file_name("."))?;
             return Ok(config.clone());
         }
+
         let advice = "no node has joined from this machine; start one with `mesh30k init` or \
             `mesh30k join`, or select one with --dir";
         let missing = || JoinedNode::moved().unwrap_or_else(|| UsageError(advice.into()));
         let folder = JoinedNode::folder_or(self.dir.as_deref())?.ok_or_else(missing)?;
         data_format::check(folder.path())?;
+
         let config = folder.config_file();
         ensure!(
             config.exists() || !folder.has_spare_copies(),

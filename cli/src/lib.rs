@@ -186,6 +186,7 @@ pub fn main() -> std::process::ExitCode {
     {
         mesh30k_native::helper_main();
     }
+
     let cli = match help::parse(&ARGUMENTS) {
         Ok(cli) => cli,
         Err(error) => {
@@ -202,12 +203,14 @@ pub fn main() -> std::process::ExitCode {
             .into();
         }
     };
+
     cli.session.format.select();
     if let Err(error) = mesh30k_native::hide_arguments(secret_filter()) {
         output::note(format_args!(
             "mesh30k: cannot hide this command's secrets from other processes: {error}"
         ));
     }
+
     match run(cli.command, cli.session.open())
         .and_then(render::emit)
         .and_then(|()| output::complete())
@@ -259,6 +262,7 @@ fn run(WithMode { command, mode }: WithMode<Command>, session: Session) -> anyho
             | Command::Chat(_)
             | Command::Model(_)
     );
+
     let out = match command {
         Command::Run(command) => command.run(&session),
         Command::Task(command) => command.run(&session),

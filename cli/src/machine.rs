@@ -62,6 +62,7 @@ impl Machine {
         if self.has_only_a_name() && other.has_only_a_name() {
             return true;
         }
+
         let has_same_name = self.name == other.name;
         let has_same_id = self.id == other.id;
         if self.shares_boot(other) {
@@ -69,6 +70,7 @@ impl Machine {
             return self.network_namespace == other.network_namespace
                 && (has_same_name || has_same_id);
         }
+
         match self
             .mac_addresses
             .as_ref()

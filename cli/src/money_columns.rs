@@ -26,15 +26,16 @@ pub(crate) fn table(headings: &[&str], right: &[usize], rows: Vec<Vec<String>>) 
         "-".to_owned(),
         String::new(),
     ];
-    let is_free = |row: &Vec<String>| {
+    let is_free = rows.iter().all(|row| {
         money
             .iter()
             .filter_map(|at| row.get(*at))
             .all(|cell| nothing.contains(cell))
-    };
-    if money.is_empty() || !rows.iter().all(is_free) {
+    });
+    if money.is_empty() || !is_free {
         return mesh30k_terminal::table(headings, right, rows);
     }
+
     let headings: Vec<&str> = kept.iter().map(|at| headings[*at]).collect();
     let right: Vec<usize> = right
         .iter()

@@ -166,6 +166,7 @@ impl NodeDir {
         let file = self.config_file();
         let usual = Layers::new().finish()?;
         let own = layers.clone().finish()?;
+
         let may_move = |key| match layers.origin(key) {
             Origin::Default => !file.exists() || network.genesis().kind().is_membership_closed(),
             Origin::File(_) => network.genesis().kind().is_membership_closed(),
@@ -178,6 +179,7 @@ impl NodeDir {
                 format!("/ip6/::/tcp/{port}"),
             ]
         };
+
         let mut moved = Vec::new();
         // An announced address leads to the saved port, for example through a router's port
         // forwarding.
@@ -196,6 +198,7 @@ impl NodeDir {
                 .collect();
             moved.push(("p2p.listen", Value::List(listen)));
         }
+
         if may_move("api.listen")
             && let Some(free) = other_port(usual.api.listen, own.api.listen)
         {
@@ -205,6 +208,7 @@ impl NodeDir {
             ));
             moved.push(("api.listen", Value::Text(free.to_string())));
         }
+
         Ok(layers.text(&file, &compose(&moved)?)?)
     }
 
@@ -219,6 +223,7 @@ impl NodeDir {
         {
             return Err(self.other_network(&own).into());
         }
+
         let identity = NodeIdentity::open(&data.keys(), data.has_run())?;
         if !self.config_file().exists() {
             replace(
@@ -226,11 +231,13 @@ impl NodeDir {
                 &serde_json::to_string_pretty(network.genesis())?,
             )?;
         }
+
         // Rewrite the file only if a value changed, to preserve the user's comments.
         let text = settings.to_text()?;
         if !self.config.exists() || text != self.written()?.to_text()? {
             replace(&self.config_file(), &text)?;
         }
+
         // Write the network file last. Once it is saved, later runs no longer merge its settings,
         // so a crash before the configuration was written would lose them.
         if self.network()?.as_ref() != Some(network) {

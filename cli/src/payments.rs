@@ -78,6 +78,7 @@ pub(crate) fn read(text: &str) -> Result<Vec<Payment>, BadLines> {
         separator: b',',
         amount_first: false,
     };
+
     for (place, (number, line)) in lines(text).enumerate() {
         if place == 0 {
             form.separator = separator(line);
@@ -87,6 +88,7 @@ pub(crate) fn read(text: &str) -> Result<Vec<Payment>, BadLines> {
                 continue;
             }
         }
+
         match payment(line, form) {
             Ok((to, amount)) if payments.len() < MAX_TRANSFERS => payments.push(Payment {
                 line: number,
@@ -106,6 +108,7 @@ pub(crate) fn read(text: &str) -> Result<Vec<Payment>, BadLines> {
             Err(why) => bad_lines.add(number, why.to_string()),
         }
     }
+
     if payments.is_empty() && bad_lines.is_empty() {
         bad_lines.add(
             1,
@@ -159,6 +162,7 @@ fn payment(line: &str, form: Form) -> Result<(String, Uftns), LineError> {
             }
         }
     };
+
     if to.is_empty() {
         return Err(LineError::NoRecipient);
     }

@@ -146,6 +146,7 @@ impl Progress {
                 grouped(self.total)
             ),
         };
+
         let left = u128::from(self.total - done);
         let remaining_ms =
             (u128::from(elapsed_ms) * left).checked_div(done.saturating_sub(self.initial).into());

@@ -41,9 +41,11 @@ impl Published {
         if publisher.is_some() || found.is_none() {
             return Ok(found);
         }
+
         if let Some(program) = Self::of_operators(client, name)? {
             return Ok(Some(program));
         }
+
         // After a handover, a stranger's agent must not inherit the callers of the founder's
         // program.
         for key in client.genesis()?.operators.keys {
@@ -104,12 +106,14 @@ impl Published {
             directory,
             ..
         } = self;
+
         let hash = directory.hash.to_string();
         if client.blob(&hash).is_err() {
             note(format_args!(
                 "fetching {name}, which {publisher} has published"
             ));
         }
+
         // The publisher has chosen the hash, so it may name private files of this node. Only a
         // public copy is accepted.
         let row = client
@@ -120,6 +124,7 @@ impl Published {
                     "cannot fetch {name} from its publisher's node {node}, or from another node"
                 )
             })?;
+
         let file = module_file(*name);
         let invalid = || {
             format!(
@@ -131,6 +136,7 @@ impl Published {
             row.is_directory && row.blob == *directory && directory.size <= TREE_BYTES_MAX as u64,
             invalid()
         );
+
         let mut listing = Vec::new();
         client.read_blob(*directory, &mut listing)??;
         let tree = Tree::from_bytes(&listing).with_context(invalid)?;
@@ -138,6 +144,7 @@ impl Published {
             .files()
             .find(|(path, _)| *path == file)
             .with_context(invalid)?;
+
         if row.pin.is_none() {
             self.keep(client)?;
         }

@@ -103,11 +103,13 @@ impl Session {
         if let Some(client) = self.client.get() {
             return Ok(client.clone());
         }
+
         let client = match (&self.args.api, &self.testnet) {
             (Some(api), _) => self.named_client(api)?,
             (None, Some(testnet)) => failover::first_responsive(testnet)?,
             (None, None) => saved_token::default_client()?,
         };
+
         if self.waits_for_start {
             let is_running = || {
                 self.local_node()
@@ -180,24 +182,27 @@ impl Session {
         self.queried_among(JoinedNode::running().chain(JoinedNode::find()))
     }
 
+    /// Returns whether commands may query the node at `api`. Without `--api`, any node qualifies.
+    fn is_queried(&self, api: &str) -> bool {
+        self.api()
+            .is_none_or(|given| authority(given) == authority(api))
+    }
+
     /// Returns the directory of the first node that commands query, among the testnet's nodes and
     /// then `joined`.
     fn queried_among(&self, mut joined: impl Iterator<Item = JoinedNode>) -> Option<NodeDir> {
-        let is_queried = |api: &str| {
-            self.api()
-                .is_none_or(|given| authority(given) == authority(api))
-        };
         if let Some(testnet) = &self.testnet
-            && let Some(node) = testnet.nodes.iter().find(|node| is_queried(&node.api))
+            && let Some(node) = testnet.nodes.iter().find(|node| self.is_queried(&node.api))
         {
             let folder = NodeDir::configured(&testnet.config_of(node));
             return folder
                 .inspect_err(|error| note(format_args!("Warning: {error:#}")))
                 .ok();
         }
+
         Some(
             joined
-                .find(|node| is_queried(&node.api.to_string()))?
+                .find(|node| self.is_queried(&node.api.to_string()))?
                 .folder,
         )
     }
@@ -325,11 +330,13 @@ impl Session {
         let refusal =
             "this command must sign at once, so it cannot be used with --dry-run or --offline";
         ensure!(self.mode == WriteMode::Send, UsageError(refusal.into()));
+
         if let Some(path) = self.key_file(name)? {
             let key = read_account_key(&path)?;
             let account = KeyPolicy::single(key.public()).account();
             return Ok((key.into(), account));
         }
+
         let name: KeyName = name.parse()?;
         let keystore = self.keystore()?;
         let entry = keystore.show(&name)?;
@@ -343,12 +350,14 @@ impl Session {
             }
             KeyKind::WatchOnly | KeyKind::Multisig => return Err(entry.no_secret().into()),
         }
+
         if keystore.waiting(&name)?.is_some() {
             note(format_args!(
                 "The rotation of key {name} is unfinished; run `mesh30k wallet key rotate {name}` \
                  to resume it."
             ));
         }
+
         let passphrase = self.passphrase(&format!("Passphrase for key {name}: "))?;
         let opened = keystore.unlock(&name, &passphrase)?;
         Ok((
@@ -375,6 +384,7 @@ impl Session {
         if text != NODE_KEY || self.is_stored(text) {
             return Ok(text.contains(['/', '.']).then(|| PathBuf::from(text)));
         }
+
         if let Some(api) = self.api() {
             // Ignore stopped nodes, because another node or an SSH tunnel may now use their port.
             let folder = self
@@ -382,6 +392,7 @@ impl Session {
                 .ok_or_else(|| no_default_key(api))?;
             return Ok(Some(folder.account_key()));
         }
+
         let advice = "there is no default key, because no node has run on this machine; name a key \
             or an account (see --help), or start a node with `mesh30k init` or `mesh30k join`";
         Ok(Some(
@@ -411,6 +422,7 @@ impl Session {
         if let Some(path) = self.key_file(text)? {
             return Ok(KeyPolicy::single(read_account_key(&path)?.public()).account());
         }
+
         if !self.is_stored(text) && !self.try_members()?.is_empty() {
             return Ok(self
                 .member(text)?
@@ -482,7 +494,10 @@ impl Session {
         if name != OPERATOR_KEY {
             return Ok(name);
         }
+
         self.client()?;
+
+        // On a public network, the operator key is a stored key or else the node's own.
         if self.try_members()?.is_empty() {
             if self.is_stored(name) {
                 return Ok(name);
@@ -498,6 +513,7 @@ impl Session {
             );
             return Err(RefusedError(reason).into());
         }
+
         let own = self.account(NODE_KEY)?;
         let operators = || self.members().iter().filter(|member| member.is_operator);
         ensure!(
@@ -552,6 +568,7 @@ impl Session {
                 error
             }
         })?;
+
         let wallet = Wallet::of_account(client, key, account)?;
         if wallet.behind_ms() >= CLOCK_LAG_WARN_MS {
             let behind = SpanMs(wallet.behind_ms());
@@ -649,11 +666,13 @@ fn read_hidden(prompt: &str) -> Result<String> {
         ))
         .into());
     }
+
     mesh30k_terminal::prompt(prompt);
     let shown = tcgetattr(&terminal).context("reading the terminal's settings")?;
     let mut hidden = shown.clone();
     hidden.local_modes.remove(LocalModes::ECHO);
     tcsetattr(&terminal, OptionalActions::Flush, &hidden).context("disabling terminal echo")?;
+
     let mut text = String::new();
     let read = terminal.read_line(&mut text);
     tcsetattr(&terminal, OptionalActions::Flush, &shown).context("restoring the terminal")?;

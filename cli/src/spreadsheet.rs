@@ -48,14 +48,18 @@ pub(crate) enum AmbiguousNumber {
     Comma { number: String },
 }
 
+/// Returns whether `rest` starts with exactly three digits, like a group of thousands. A unit may
+/// follow them.
+fn is_group(rest: &str) -> bool {
+    rest.bytes().take_while(u8::is_ascii_digit).count() == 3
+}
+
 /// Converts a decimal comma to a point. Rejects ambiguous numbers such as `1,500`, in which the
 /// comma or point could be a thousands separator.
 pub(crate) fn normalise_decimal(
     number: &str,
     separator: u8,
 ) -> Result<Cow<'_, str>, AmbiguousNumber> {
-    // A unit may follow the digits.
-    let is_group = |rest: &str| rest.bytes().take_while(u8::is_ascii_digit).count() == 3;
     // In locales with a decimal comma, points group thousands.
     if separator != b','
         && let Some((whole, rest)) = number.split_once('.')
@@ -67,6 +71,7 @@ pub(crate) fn normalise_decimal(
             number: number.to_owned(),
         });
     }
+
     match number.split_once(',') {
         None => Ok(Cow::Borrowed(number)),
         Some((whole, decimals))

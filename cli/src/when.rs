@@ -130,10 +130,12 @@ pub(crate) fn duration_us(text: &str) -> Option<u128> {
                 .unwrap_or(tail.len()),
         );
         let (_, unit_us) = UNITS.iter().find(|(names, _)| names.contains(&unit))?;
+
         let (whole, fraction) = number.split_once('.').unwrap_or((number, ""));
         let digits: u128 = format!("{whole}{fraction}").parse().ok()?;
         let scale = 10_u128.checked_pow(u32::try_from(fraction.len()).ok()?)?;
         total_us = total_us.checked_add(digits.checked_mul(*unit_us)? / scale)?;
+
         rest = tail.trim_start();
         if rest.is_empty() {
             return Some(total_us);

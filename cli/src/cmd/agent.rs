@@ -212,10 +212,12 @@ const fn state(row: &AttachedRow) -> &'static str {
 fn list(session: &Session, owner: &ApiClient) -> Result<Output> {
     let (saved, attached) = save::list(owner)?;
     let saved_as = |name: AgentName| saved.iter().find(|row| row.name == name);
+
     let absent: Vec<&SavedRow> = saved
         .iter()
         .filter(|it| attached.iter().all(|row| row.name != it.name))
         .collect();
+
     let listed_present = attached.iter().map(|row| Listed {
         attached: Some(row),
         name: None,
@@ -229,12 +231,14 @@ fn list(session: &Session, owner: &ApiClient) -> Result<Output> {
         earnings: None,
     });
     let mut out = Output::new(&Vec::from_iter(listed_present.chain(listed_absent)));
+
     if attached.is_empty() && saved.is_empty() {
         out.line(
             "No agents are attached to this node. Try `mesh30k agent attach shout -- tr a-z A-Z`.",
         );
         return Ok(out);
     }
+
     let present = attached.iter().map(|row| {
         vec![
             session.agent_name(row.name, row.owner),
@@ -259,6 +263,7 @@ fn list(session: &Session, owner: &ApiClient) -> Result<Output> {
             with_names(session, &row.allow.to_string()),
         ]
     });
+
     let absent = absent.iter().map(|it| {
         let state = match it.failure {
             Some(_) => "failing",
@@ -279,6 +284,7 @@ fn list(session: &Session, owner: &ApiClient) -> Result<Output> {
         .map(str::to_owned)
         .to_vec()
     });
+
     out.table(
         &[
             "name", "agent", "skill", "state", "done", "failed", "median", "price", "saved",
@@ -287,6 +293,7 @@ fn list(session: &Session, owner: &ApiClient) -> Result<Output> {
         &[1, 4, 5, 6, 7],
         present.chain(absent).collect(),
     );
+
     for SavedRow { name, failure, .. } in &saved {
         if let Some(reason) = failure {
             out.line(format!(
@@ -309,6 +316,7 @@ fn list(session: &Session, owner: &ApiClient) -> Result<Output> {
         }
     }
     out.lines(attached.iter().filter_map(context_line));
+
     Ok(out)
 }
 
@@ -318,6 +326,7 @@ fn context_line(AttachedRow { name, context, .. }: &AttachedRow) -> Option<Strin
         Some(hash) => format!("context {}", hash.short()),
         None => "no context".to_owned(),
     };
+
     let remark = match (context.missed, &context.failure) {
         (Some(missed), Some(failure)) => {
             format!(", and cannot catch up with {}: {failure}", missed.short())
@@ -330,6 +339,7 @@ fn context_line(AttachedRow { name, context, .. }: &AttachedRow) -> Option<Strin
         (None, _) if context.current.is_some() => String::new(),
         (None, _) => return None,
     };
+
     Some(format!("{name} has {current}{remark}"))
 }
 
@@ -341,6 +351,7 @@ fn checkpoints(owner: &ApiClient) -> Result<Output> {
             out.with_line("No checkpoints on this node. Only attached agents have checkpoints.")
         );
     }
+
     let cells = rows.into_iter().map(|row| {
         let copies =
             Vec::from_iter(row.copies.iter().map(|node| format!("node {node}"))).join(", ");
@@ -357,6 +368,7 @@ fn checkpoints(owner: &ApiClient) -> Result<Output> {
             },
         ]
     });
+
     out.table(
         &["name", "agent", "bytes", "state", "saved", "replicas"],
         &[1, 2],
@@ -380,6 +392,7 @@ fn show(session: &Session, owner: &ApiClient, name: AgentName) -> Result<Output>
             file.display()
         );
     }
+
     let row = owner.call(routes::AGENT.at(&name))?;
     let earnings = owner.call(routes::AGENT_EARNINGS.at(&name))?;
     let mut out = Output::new(&Listed {
@@ -388,6 +401,7 @@ fn show(session: &Session, owner: &ApiClient, name: AgentName) -> Result<Output>
         saved,
         earnings: Some(earnings),
     });
+
     let takes = row
         .work_us
         .map(|(p50, p95)| format!("median {}, p95 {}", millis(p50), millis(p95)));
@@ -397,6 +411,7 @@ fn show(session: &Session, owner: &ApiClient, name: AgentName) -> Result<Output>
         row.agent,
         state(&row)
     ));
+
     if let Some(description) = &row.description {
         out.line(format!("  purpose   {description}"));
     }
@@ -417,6 +432,7 @@ fn show(session: &Session, owner: &ApiClient, name: AgentName) -> Result<Output>
     if let Some(state) = &row.breaker {
         out.line(format!("  breaker   {state}"));
     }
+
     if let Some(limit) = row.events_per_hour {
         out.line(format!(
             "  events    subscribed, at most {} an hour",
@@ -436,6 +452,7 @@ fn show(session: &Session, owner: &ApiClient, name: AgentName) -> Result<Output>
             row.tools
         ));
     }
+
     if row.takes_calls() {
         out.line(format!(
             "  slots     {} of {} in use",
@@ -454,6 +471,7 @@ fn show(session: &Session, owner: &ApiClient, name: AgentName) -> Result<Output>
         }
     });
     out.line(format!("  energy    {:?} (self-declared)", row.energy).to_lowercase());
+
     let income = Uftns(earnings.total.income_uftns);
     let parts = grouped(earnings.total.parts);
     if !income.is_zero() || session.members().is_empty() {
@@ -462,6 +480,7 @@ fn show(session: &Session, owner: &ApiClient, name: AgentName) -> Result<Output>
             "  earned    {income} for {parts} paid tasks since {since}"
         ));
     }
+
     if let Some(it) = saved {
         out.line(format!("  saved     {}", it.file.display()));
     }

@@ -119,12 +119,14 @@ fn whole_question(argument: Option<String>) -> Result<String> {
                 );
             }
         });
+
         io::stdin()
             .take(STDIN_BYTES_MAX + 1)
             .read_to_end(&mut piped)
             .context("cannot read stdin")?;
         drop(done);
     }
+
     ensure!(
         piped.len() as u64 <= STDIN_BYTES_MAX,
         UsageError(format!(
@@ -133,6 +135,7 @@ fn whole_question(argument: Option<String>) -> Result<String> {
     );
     let piped =
         String::from_utf8(piped).map_err(|_| UsageError("stdin is not valid UTF-8".to_owned()))?;
+
     let parts: Vec<&str> = argument
         .iter()
         .chain([&piped])
@@ -144,6 +147,7 @@ fn whole_question(argument: Option<String>) -> Result<String> {
             "there is no question; give it as an argument, on stdin, or with --input".to_owned()
         ));
     }
+
     // In a shell's `while read` loop, this would be the rest of the loop's input.
     if parts.len() > 1 {
         note(format_args!(

@@ -122,6 +122,8 @@ impl Manage {
             }
             Self::Unpin { name, fact } => {
                 let ConversationRow { facts, .. } = client.call(routes::CONVERSATION.at(&name))?;
+
+                // The user may give a fact's number, as `chat show` prints it, instead of its text.
                 let numbered = fact
                     .parse::<usize>()
                     .ok()
@@ -140,6 +142,7 @@ impl Manage {
                 return Ok(Output::new(&answer).with_line(format!("{name} is deleted")));
             }
         };
+
         Ok(show::conversation(session, &row))
     }
 }
@@ -159,6 +162,7 @@ impl Partners {
         if !self.is_given() {
             return Ok(client.call(routes::CONVERSATION.at(&name))?);
         }
+
         let mut partners: Vec<_> = self
             .model
             .into_iter()
@@ -178,6 +182,7 @@ impl Partners {
                 host: self.host.map(|text| session.node(&text)).transpose()?,
             });
         }
+
         Ok(client.call(
             routes::SET_PARTNERS
                 .at(&name)

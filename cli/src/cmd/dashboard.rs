@@ -48,15 +48,15 @@ pub(crate) struct Dashboard {
 
 /// Adds the trailing slash that the page's relative URLs need.
 fn page_url(text: &str) -> Result<String, &'static str> {
-    let is_page = |url: &Url| {
-        matches!(url.scheme(), "http" | "https")
-            && url.query().is_none()
-            && url.fragment().is_none()
-    };
     match Url::parse(text) {
         Ok(url) if is_page(&url) => Ok(format!("{}/", url.as_str().trim_end_matches('/'))),
         _ => Err("must be a URL like https://example.org/mesh/, without a query or fragment"),
     }
+}
+
+/// Returns whether relative URLs can be appended to `url`.
+fn is_page(url: &Url) -> bool {
+    matches!(url.scheme(), "http" | "https") && url.query().is_none() && url.fragment().is_none()
 }
 
 fn log_out(node: &ApiClient) -> Result<Output> {
@@ -70,6 +70,7 @@ fn log_out(node: &ApiClient) -> Result<Output> {
              once it is ready.",
         ),
     }
+
     for (verb, number, noun, cause) in [
         ("cancelled", answer.plans.cancelled_runs, "run", "started"),
         (
@@ -119,6 +120,7 @@ impl Dashboard {
             }
             outcome => outcome.context("protecting this process's memory from other processes")?,
         }
+
         let port = self.port.unwrap_or(0);
         let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, port))
             .with_context(|| format!("cannot listen on port {port}; choose another with --port"))?;
@@ -133,6 +135,7 @@ impl Dashboard {
             wallets,
             &session.open_files()?,
         )?;
+
         let warning = format!(
             "Anyone with this URL can run tasks and plans as you, and sign as {}. Press Ctrl-C to \
              stop.",

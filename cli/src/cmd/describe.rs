@@ -54,6 +54,7 @@ impl Manual {
         let mut program = Cli::command().disable_help_subcommand(true);
         program.build();
         let folder = self.out.display();
+
         if self.markdown {
             fs::create_dir_all(&self.out).with_context(|| format!("creating {folder}"))?;
             for (name, page) in reference::pages(&program) {
@@ -61,6 +62,7 @@ impl Manual {
             }
             return Ok(Output::empty());
         }
+
         let pages = fs::create_dir_all(&self.out).and_then(|()| write_pages(&program, &self.out));
         let pages = pages.with_context(|| format!("writing man pages to {folder}"))?;
         note(format_args!("Wrote {pages} man pages to {folder}."));
@@ -76,6 +78,7 @@ fn write_pages(command: &Command, folder: &Path) -> std::io::Result<usize> {
     // The EXTRA section contains examples, so preserve its line breaks with `.nf`.
     let page = String::from_utf8_lossy(&page).replace(".SH EXTRA\n", ".SH NOTES\n.nf\n");
     fs::write(folder.join(man.get_filename()), page)?;
+
     let mut below = command
         .get_subcommands()
         .filter(|below| !below.is_hide_set());

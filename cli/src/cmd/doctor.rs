@@ -101,9 +101,11 @@ impl Doctor {
                 }
             }
         };
+
         let mut out = Output::new(&diagnosis);
         out.line(&diagnosis.source);
         out.lines(diagnosis.findings.iter().flat_map(checklist::lines));
+
         let obstacles = [Severity::Wait, Severity::Fail];
         if let Some(first) = diagnosis
             .findings
@@ -123,26 +125,26 @@ impl Doctor {
         if let Some(dir) = &self.place.dir {
             // In a local testnet, also accept a node's data directory and the testnet's own
             // directory.
-            let mut files = [
-                ".",
-                if dir.ends_with("data") {
-                    ".."
-                } else {
-                    "node-1"
-                },
-            ]
-            .into_iter()
-            .map(|near| dir.join(near).join(CONFIG_FILE));
+            let other = if dir.ends_with("data") {
+                ".."
+            } else {
+                "node-1"
+            };
+            let mut files = [".", other]
+                .into_iter()
+                .map(|near| dir.join(near).join(CONFIG_FILE));
             if let Some(config) = files.find(|file| file.exists()) {
                 return NodeDir::configured(&config.canonicalize()?).map(Some);
             }
         }
+
         if self.place.is_given() {
             return self.place.folder().map(Some);
         }
         if session.api().is_some() {
             return Ok(session.local_node());
         }
+
         let running = JoinedNode::find()
             .map(|joined| joined.folder)
             .filter(|folder| folder.holder().is_some());
@@ -164,12 +166,14 @@ fn examine(folder: &NodeDir) -> Result<Diagnosis> {
         config.node.data_dir = folder.path().to_owned();
         config.api.listen = joined.api;
     }
+
     let mut source = config.genesis()?.chain.to_string();
     let mut findings = Vec::new();
     let facts = Facts {
         start_command: folder.start_command(),
         ..Facts::gather(&config)?
     };
+
     if let Some(network) = folder.network()? {
         source += &format!(", fingerprint {}", network.fingerprint());
         findings.push(checks::network(&network, true, TimeMs(wall_ms())));
@@ -177,6 +181,7 @@ fn examine(folder: &NodeDir) -> Result<Diagnosis> {
             findings.extend(reset::check(&network));
         }
     }
+
     findings.extend(checks::diagnose(&facts));
     if matches!(facts.process, Process::Running(_)) {
         findings.extend(native(&facts::client(&config)));

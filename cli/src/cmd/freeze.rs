@@ -93,8 +93,10 @@ fn send(session: &Session, key: &str, op: Operation) -> Result<Option<Transactio
     if session.is_dry_run() || session.is_offline() {
         return session.submit(key, op);
     }
+
     let wallet = session.wallet(key)?;
     session.warn_of_superseded(op.sender(wallet.account()))?;
+
     let status = wallet.client().status()?;
     let now = status.mesh_time();
     let is_stalled =
@@ -104,6 +106,7 @@ fn send(session: &Session, key: &str, op: Operation) -> Result<Option<Transactio
     } else {
         FINAL_TIMEOUT
     };
+
     let is_freeze = matches!(op, Operation::Freeze(_));
     let mut accepted = None;
     let recorded = wallet.execute_emergency(op, timeout, now, |row| {
@@ -120,12 +123,14 @@ fn send(session: &Session, key: &str, op: Operation) -> Result<Option<Transactio
 fn submit(session: &Session, key: &str, op: Operation) -> Result<Output> {
     let name = op.name();
     let key = session.operator_key(key, "")?;
+
     // Submit immediately, because this is an emergency stop. Look up the operators only if
     // submission fails.
     let submitted = send(session, key, op).map_err(|error| {
         if !matches!(error.downcast_ref(), Some(WalletError::Client(_))) {
             return error;
         }
+
         match session
             .client()
             .ok()
@@ -148,6 +153,7 @@ fn submit(session: &Session, key: &str, op: Operation) -> Result<Output> {
             _ => error,
         }
     });
+
     Ok(submitted?.map_or_else(Output::empty, |row| report(name, row)))
 }
 

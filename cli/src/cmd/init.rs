@@ -44,6 +44,7 @@ impl Init {
     pub(crate) fn run(self, session: &Session) -> Result<Output> {
         let mut launch = Launch::new(session, &self.node, self.name.clone(), false)?;
         launch.wants_background = self.background;
+
         let folder = NodeDir::of(self.node.dir.as_deref(), self.mesh)?;
         let folder = if self.node.dir.is_some() {
             folder
@@ -52,6 +53,7 @@ impl Init {
         };
         crate::damage::repair(&folder)?;
         launch.warn_of_second_node(&folder, self.mesh);
+
         let genesis = match folder.genesis()? {
             Some(genesis)
                 if genesis.chain == self.mesh && genesis.kind().is_membership_closed() =>
@@ -66,6 +68,7 @@ impl Init {
             Some(other) => bail!(folder.other_network(&other)),
             None => self.create(&launch, &folder)?,
         };
+
         let network = match folder.network()? {
             Some(saved) => saved,
             None => NetworkFile::new(NetworkDescription::of(genesis, Vec::new()))?,

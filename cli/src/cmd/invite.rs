@@ -59,6 +59,7 @@ impl Invite {
                 SpanMs(self.expires.ms)
             )));
         }
+
         let (role, uses_default, as_role) = match (self.admin, self.temporary) {
             (true, _) => (InvitedRole::Operator, 1, " as an operator"),
             (_, true) => (
@@ -75,9 +76,11 @@ impl Invite {
                 role.uses_max()
             )));
         }
+
         let (status, list) = list_of(session)?;
         let operator = session.operator_key(OPERATOR_KEY, "")?;
         must_make_blocks(&list.members)?;
+
         if let Some(text) = &self.revoke {
             let key = invitation_key(text, &list)?;
             return session.done(
@@ -86,6 +89,7 @@ impl Invite {
                 "invitation revoked",
             );
         }
+
         let mut secret = [0; 16];
         getrandom::fill(&mut secret)
             .map_err(|error| anyhow!("cannot get random bytes: {error}"))?;
@@ -96,6 +100,7 @@ impl Invite {
                  `mesh30k doctor`"
             );
         }
+
         let key = InvitationToken::key_of(&secret).public();
         // The ledger measures the limit in block time, which may be behind this node's clock.
         let expires = session
@@ -114,6 +119,7 @@ impl Invite {
         {
             return Ok(Output::empty());
         }
+
         let genesis = session.client()?.genesis()?;
         let (checkpoint, branch) = checkpoint::newest(session, &genesis)?;
         // The digest covers the invitations, so read it after this one is on the ledger.
@@ -131,6 +137,7 @@ impl Invite {
             admission_digest,
             contacts,
         };
+
         let mut out = Output::new(
             &serde_json::json!({ "token": token.to_string(), "id": key, "expires": expires }),
         );
@@ -152,7 +159,8 @@ fn contacts(status: &Status, members: &[MemberRow]) -> Vec<Contact> {
         .filter(|it| it.is_online && !it.is_temporary)
         .collect();
     online.sort_by_key(|member| (!member.is_self, !member.is_validator));
-    let contact = |member: &MemberRow| {
+
+    let contacts = online.into_iter().filter_map(|member| {
         let texts = if member.is_self {
             &own
         } else {
@@ -168,11 +176,9 @@ fn contacts(status: &Status, members: &[MemberRow]) -> Vec<Contact> {
             peer: member.peer_id.parse().ok()?,
             addresses: addresses.collect(),
         })
-    };
-    let contacts = online
-        .into_iter()
-        .filter_map(contact)
-        .filter(|contact| !contact.addresses.is_empty());
+    });
+
+    let contacts = contacts.filter(|contact| !contact.addresses.is_empty());
     contacts.take(InvitationToken::CONTACTS_MAX).collect()
 }
 
@@ -184,6 +190,7 @@ fn invitation_key(text: &str, list: &MemberList) -> Result<PublicKey, UsageError
             .map_err(|error| UsageError(error.to_string()))?;
         return Ok(token.secret_key().public());
     }
+
     let keys = list.invitations.iter().map(|invitation| invitation.key);
     match keys
         .filter(|key| !text.is_empty() && key.to_string().starts_with(text))

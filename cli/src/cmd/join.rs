@@ -87,11 +87,13 @@ impl Join {
             // Another node may have become the default since this process first started.
             self.node.dir = dir_before_restart();
         }
+
         if (self.network.is_none() || self.node.dir.is_some())
             && let Some(folder) = JoinedNode::folder_or(self.node.dir.as_deref())?
         {
             damage::repair(&folder)?;
         }
+
         if self.if_own
             && let Some(dir) = self.node.dir.as_deref()
             && !claim::is_served_here(&NodeDir::at(dir)?)?
@@ -103,6 +105,7 @@ impl Join {
             ));
             return Ok(Output::empty());
         }
+
         let mut launch = Launch::new(session, &self.node, self.name.clone(), self.bootstrap_node)?;
         launch.wants_background = self.background;
         launch.seat_token = self
@@ -110,6 +113,7 @@ impl Join {
             .as_deref()
             .map(str::parse::<SeatToken>)
             .transpose()?;
+
         let (folder, network) = match self.network.as_deref() {
             // The name of a network file may start like a token.
             Some(token) if InvitationToken::is_meant(token) && !Path::new(token).exists() => {
@@ -125,6 +129,8 @@ impl Join {
     fn find(&self, launch: &Launch<'_>) -> Result<(NodeDir, NetworkFile)> {
         let dir = self.node.dir.as_deref();
         let screen = &launch.screen;
+
+        // Without a named network, an existing node rejoins the one that it has saved.
         let (folder, network, source) = if self.network.is_none()
             && let Some(folder) = JoinedNode::folder_or(dir)?
             && let Some(network) = folder.network()?
@@ -142,18 +148,17 @@ impl Join {
             };
             let source =
                 Source::named(self.network.as_deref()).map_err(|error| missing.unwrap_or(error))?;
+
             let network = source.read()?;
             let folder = NodeDir::of(dir, network.genesis().chain)?;
-            (
-                if dir.is_some() {
-                    folder
-                } else {
-                    claim::own_or(folder)?
-                },
-                network,
-                Some(source),
-            )
+            let folder = if dir.is_some() {
+                folder
+            } else {
+                claim::own_or(folder)?
+            };
+            (folder, network, Some(source))
         };
+
         screen.text(&format!("Joining {}", network.genesis().chain));
         damage::repair(&folder)?;
         folder.check_network(&network)?;
@@ -164,24 +169,26 @@ impl Join {
                     .into()
             ));
         }
+
         screen.pass(&checks::network(
             &network,
             known.as_ref() == Some(&network),
             TimeMs(wall_ms()),
         ))?;
+
         let fingerprint = network.fingerprint();
-        screen.finding(
-            &if known.is_none() && source.as_ref().is_some_and(Source::is_unprotected) {
-                Severity::Warn
-                    .of(
-                        Kind::Fingerprint,
-                        format!("{fingerprint} was downloaded without TLS"),
-                    )
-                    .with_remedy("compare it with the fingerprint that the operators publish")
-            } else {
-                Severity::Ok.of(Kind::Fingerprint, fingerprint)
-            },
-        );
+        let finding = if known.is_none() && source.as_ref().is_some_and(Source::is_unprotected) {
+            Severity::Warn
+                .of(
+                    Kind::Fingerprint,
+                    format!("{fingerprint} was downloaded without TLS"),
+                )
+                .with_remedy("compare it with the fingerprint that the operators publish")
+        } else {
+            Severity::Ok.of(Kind::Fingerprint, fingerprint)
+        };
+        screen.finding(&finding);
+
         if source.is_none() || network.genesis().kind().is_membership_closed() {
             return Ok((folder, network));
         }

@@ -115,6 +115,7 @@ impl LaunchTestNetwork {
             claim::own_or(folder)?
         };
         damage::repair(&folder)?;
+
         let known = folder.genesis()?;
         if let Some(genesis) = &known {
             let own = read_account_key(&folder.account_key())?.public();
@@ -125,9 +126,11 @@ impl LaunchTestNetwork {
                 bail!(folder.other_network(genesis));
             }
         }
+
         if let Some(network) = folder.network()? {
             return self.launch_again(session, folder, network);
         }
+
         let advice = "a new network needs --address, the DNS name or IP address at which others \
             reach this machine";
         let host = self
@@ -135,6 +138,7 @@ impl LaunchTestNetwork {
             .as_ref()
             .ok_or_else(|| UsageError(advice.into()))?;
         let (node, endpoints) = self.server_settings(host, Layers::new())?;
+
         // Fail before the genesis exists.
         if let Some(socket) = node
             .over(with_environment(Layers::new())?)?
@@ -144,6 +148,7 @@ impl LaunchTestNetwork {
         {
             drop(bind(PUBLISH_KEY, socket)?);
         }
+
         let launch = self.launch(session, &node)?;
         launch
             .screen
@@ -170,6 +175,7 @@ impl LaunchTestNetwork {
         let saved = folder.settings(&network)?;
         let before = with_environment(saved.clone())?.finish()?;
         let old = Host::announced(&before);
+
         let advice = "p2p.announce names no address of this machine; pass --address";
         let host = self
             .address
@@ -177,6 +183,7 @@ impl LaunchTestNetwork {
             .or(old.as_ref())
             .ok_or_else(|| UsageError(advice.into()))?;
         let (node, endpoints) = self.server_settings(host, saved)?;
+
         if Some(host) == old.as_ref()
             && Endpoints::of(host, &before).is_ok_and(|old| old == endpoints)
         {
@@ -186,6 +193,7 @@ impl LaunchTestNetwork {
             ));
             return run_node(launch, folder, &network, &endpoints);
         }
+
         claim::check(&folder)?;
         if let Some(pid) = folder.holder() {
             bail!(UsageError(format!(
@@ -193,6 +201,7 @@ impl LaunchTestNetwork {
                  this command again"
             )));
         }
+
         let mut description = network.description().clone();
         endpoints.write_into(&mut description);
         // After a handover the edition stays. The file's contacts then lead new nodes to the new
@@ -201,6 +210,7 @@ impl LaunchTestNetwork {
             replace(&folder.path().join(NETWORK_FILE), &next.to_json())?;
             network = next;
         }
+
         let node =
             node.with_settings([("network.bootstrap", network.bootstrap().join(","))].into_iter());
         let launch = self.launch(session, &node)?;
@@ -217,10 +227,12 @@ impl LaunchTestNetwork {
         let layers = self.node.over(with_environment(saved)?)?;
         let config = layers.clone().finish()?;
         let endpoints = Endpoints::of(host, &config)?;
+
         let mut settings = vec![("p2p.announce", endpoints.p2p.clone())];
         if layers.origin("p2p.max_peers") == Origin::Default {
             settings.push(("p2p.max_peers", PEERS_MAX.to_string()));
         }
+
         // A listener on all interfaces follows the address family of the host. One on a single
         // interface stays.
         let is_wildcard = |socket: SocketAddr| socket.ip().is_unspecified();
@@ -241,6 +253,7 @@ impl LaunchTestNetwork {
                 },
             ));
         }
+
         if config.network.publish().is_none_or(is_wildcard) {
             let port = config
                 .network
@@ -251,6 +264,8 @@ impl LaunchTestNetwork {
                 SocketAddr::new(wildcard(host), port).to_string(),
             ));
         }
+
+        // Never override a setting that comes from a flag or from the environment.
         settings.retain(|(key, _)| matches!(layers.origin(key), Origin::Default | Origin::File(_)));
         Ok((self.node.with_settings(settings.into_iter()), endpoints))
     }
@@ -273,6 +288,7 @@ impl LaunchTestNetwork {
                 ..newcomer.registration
             },
         };
+
         let mut description = found(
             chain_of(self.name)?,
             TimeMs(wall_ms()),
@@ -283,6 +299,7 @@ impl LaunchTestNetwork {
             description.genesis = genesis;
         }
         endpoints.write_into(&mut description);
+
         let mut network = NetworkFile::new(description)?;
         network.sign(&newcomer.identity.account())?;
         Ok(network)
@@ -301,6 +318,7 @@ fn run_node(
         endpoints.url,
         network.fingerprint_fragment()
     );
+
     let founder = read_account_key(&folder.account_key())?;
     let expires = TimeMs(wall_ms()).plus_ms(TOKEN_MS);
     claim::check(&folder)?;
@@ -311,6 +329,7 @@ fn run_node(
                 folder.path().display()
             )
         })?;
+
     let mut lines = vec![
         "\nAnyone can join with:".to_owned(),
         format!("  mesh30k join {url}"),
@@ -329,6 +348,7 @@ fn run_node(
         folder.path().display()
     ));
     lines.push(format!("The status page is at {}", endpoints.url));
+
     launch.instructions = Some(lines.join("\n"));
     launch.run(folder, network)
 }

@@ -122,11 +122,16 @@ fn tree(session: &Session, only: Option<SectorId>) -> Result<Output> {
             "there is no sector {sector}; `mesh30k mesh tree` shows all"
         );
     }
+
     let mut out = Output::new(&tree);
-    let elsewhere = |freeze: &&FreezeRow| matches!(freeze.scope, Scope::Global | Scope::Agent(_));
-    for freeze in tree.freezes.iter().filter(elsewhere) {
+    let elsewhere = tree
+        .freezes
+        .iter()
+        .filter(|freeze| matches!(freeze.scope, Scope::Global | Scope::Agent(_)));
+    for freeze in elsewhere {
         out.line(frozen_line(freeze));
     }
+
     for sector in &tree.sectors {
         let voters: Vec<String> = sector.voters.iter().map(ToString::to_string).collect();
         out.line(format!(
@@ -139,6 +144,7 @@ fn tree(session: &Session, only: Option<SectorId>) -> Result<Output> {
             sector.agents,
             mark(&tree, Scope::Sector(sector.sector))
         ));
+
         for (index, cluster) in sector.clusters.iter().enumerate() {
             let branch = if index + 1 == sector.clusters.len() {
                 "└"

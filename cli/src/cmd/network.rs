@@ -218,8 +218,10 @@ impl Renew {
             );
             network.bootstrap.retain(|node| node.name != *name);
         }
+
         network.protocol = self.protocol.unwrap_or(network.protocol);
         network.successor = self.successor.clone().or(network.successor.take());
+
         if !self.no_node {
             let newest =
                 checkpoint::newest(session, &network.genesis).map(|(checkpoint, _)| checkpoint);
@@ -231,6 +233,7 @@ impl Renew {
                 &network.genesis,
             )?));
         }
+
         self.terms.apply(network, now)
     }
 }
@@ -246,6 +249,7 @@ impl EditionArgs {
         if let Some(starts) = self.starts {
             network.starts = starts.resolve_at(now);
         }
+
         let usable = network.starts.max(now);
         ensure!(
             expires > usable,
@@ -262,6 +266,7 @@ impl EditionArgs {
                 ))
             );
         }
+
         network.expires = Some(expires);
         network.ends = self.ends.map(|ends| ends.resolve_at(now)).or(network.ends);
         network.pages.extend(self.pages.iter().cloned());
@@ -321,6 +326,7 @@ fn check(path: &Path, has: &[PathBuf], after: Option<&Path>, now: TimeMs) -> Res
             RefusedError(missing)
         );
     }
+
     match file.verify(now) {
         // Only warn about these errors. A network file may be published before the network starts
         // or after it ends.
@@ -332,6 +338,7 @@ fn check(path: &Path, has: &[PathBuf], after: Option<&Path>, now: TimeMs) -> Res
     if let Some(known) = after {
         file.check_successor_of(&NetworkFile::read(known)?)?;
     }
+
     let mut out = show::progress(&file, path);
     out.line(if power::is_exempt(file.description()) {
         "One party founded this test network. `mesh30k status` shows what it controls now."

@@ -262,6 +262,7 @@ fn run_configured(file: &Path, settings: &[String]) -> Result<Output> {
         api: config.api.listen,
         is_temporary: false,
     };
+
     // Refuse newer data before the claim is written. It may be in another directory than the
     // configuration file.
     data_format::inspect(joined.folder.path())?;
@@ -271,6 +272,7 @@ fn run_configured(file: &Path, settings: &[String]) -> Result<Output> {
     {
         note(format_args!("Warning: {moved}"));
     }
+
     // A local testnet announces its nodes itself.
     let is_new_default =
         !config.harness.enabled && joined.api.port() != 0 && joined.folder.holder().is_none();
@@ -280,6 +282,7 @@ fn run_configured(file: &Path, settings: &[String]) -> Result<Output> {
             sentence(&error)
         ));
     }
+
     let feed = Feed::open()?;
     let report = move |text: &str| {
         let mut out = Output::new(&json!({ "message": text }));
@@ -321,6 +324,7 @@ fn identity(config: &Config) -> Result<Output> {
         host_key: identity.host_keys().newest().host().public(),
         validator_key: identity.validator().public(),
     };
+
     let mut out = Output::new(&row);
     out.line(format!("peer           {}", row.peer));
     out.line(format!("account        {}", row.account));
@@ -336,6 +340,7 @@ impl InitArgs {
         // Skip the validity period check, because founders create their nodes before the network
         // starts.
         network.verify_signatures()?;
+
         let folder = NodeDir::of(self.node.dir.as_deref(), network.genesis().chain)?;
         let config = folder.config_file();
         if config.exists() {
@@ -344,9 +349,11 @@ impl InitArgs {
                 config.display()
             );
         }
+
         let identity = folder.write(&network, &self.node.settings(&folder, &network)?)?;
         let account = KeyPolicy::single(identity.account().public()).account();
         let peer = identity.transport()?.public().to_peer_id().to_string();
+
         let config = config.to_string_lossy();
         let mut out = Output::new(&json!({ "account": account, "peer": peer, "config": config }));
         out.line(format!("account {account}"));
@@ -410,6 +417,7 @@ impl NodeArgs {
             ("--hub", "p2p.hub", self.hub.then(|| "true".to_owned())),
             ("--api-listen", "api.listen", self.api_listen.clone()),
         ];
+
         flags
             .into_iter()
             .filter_map(|(flag, key, value)| Some((flag, key, value?)))
@@ -462,12 +470,14 @@ pub(crate) fn run(config: &Config, progress: Progress) -> Result<()> {
     telemetry::init(&config.log, std::env::var("RUST_LOG").ok().as_deref())?;
     timekeeping::start()?;
     super::network::publisher::start(config)?;
+
     let emulation = emulation(&config.agents)?;
     let runtime = tokio::runtime::Builder::new_multi_thread()
         .enable_all()
         .on_thread_start(priority::lower_thread_priority)
         .build()
         .context("starting the runtime")?;
+
     let ended = runtime.block_on(async {
         let mut signals = Signals::listen()?;
         // Handle shutdown signals during startup too. Startup can block until the validators
@@ -478,6 +488,7 @@ pub(crate) fn run(config: &Config, progress: Progress) -> Result<()> {
             () = signals.next() => None,
         };
         let Some(node) = started else { return Ok(()) };
+
         // The future may hold the lock, so it must outlive the shutdown.
         let mut locked = std::pin::pin!(damage::keep_locked(&config.node.data_dir));
         let ended = tokio::select! {
@@ -487,6 +498,7 @@ pub(crate) fn run(config: &Config, progress: Progress) -> Result<()> {
             removed = node.removed() => Err(anyhow::Error::from(removed)),
             error = timekeeping::keep(&config.node.data_dir) => Err(error),
         };
+
         let shutdown = async {
             if ended.is_ok() && node.machine().has_jobs_with_checkpoints() {
                 crate::output::note(
@@ -497,12 +509,15 @@ pub(crate) fn run(config: &Config, progress: Progress) -> Result<()> {
             jobs::warn_of_interruption(&node.machine().jobs());
             node.shutdown().await;
         };
+
+        // A second signal cuts the shutdown short.
         tokio::select! {
             () = shutdown => {}
             () = signals.next() => {}
         }
         ended
     });
+
     flush_log();
     ended
 }

@@ -68,11 +68,13 @@ impl Status {
         if self.watch {
             return watch::run(session);
         }
+
         let client = session.client()?;
         let json_session = session.clone();
         let mut out = Output::lazy(move || {
             let mut status = client.status()?;
             add_reset_alert(&json_session, &mut status);
+
             // A node that is still starting has no live state.
             let hub = client
                 .call(routes::LIVE_STATE)
@@ -87,6 +89,7 @@ impl Status {
                 pool_error,
             })
         });
+
         let session = session.clone();
         out.lazy_text(move |out| write_status(out, session));
         Ok(out)
@@ -137,6 +140,7 @@ fn write_status(out: &mut Output, session: Session) -> Result<()> {
     let mut state = session.client()?.call(routes::LIVE_STATE)?;
     add_reset_alert(&session, &mut state.status);
     let columns = screen::columns();
+
     // Without alerts, the headline depends on the other machines.
     let client = session.client()?.with_new_timeout(AGENT_COUNTS_TIMEOUT);
     let pool: Option<PoolAnswer> = if state.status.alerts.is_empty() {
@@ -144,6 +148,7 @@ fn write_status(out: &mut Output, session: Session) -> Result<()> {
     } else {
         None
     };
+
     out.styled(screen::headline(&state.status, pool.as_ref()).fold(columns));
     out.styled(screen::alerts(&state.status.alerts, columns));
     out.lazy_text(move |out| write_summary(out, &session, state, pool, columns));
@@ -173,6 +178,7 @@ fn write_summary(
     let members = if has_members { session.members() } else { &[] };
     let agent_counts = counts.first().map(AgentCounts::from);
     let attention = governance_lines(session, &client, &mut state, columns);
+
     let summary = Summary {
         state: &state,
         agent_counts,
@@ -183,6 +189,7 @@ fn write_summary(
     out.line("");
     out.styled(summary.lines(columns));
     out.styled(attention);
+
     // Only the node's owner may list the reviews.
     let reviews: Vec<ReviewRow> = if has_members {
         client.call(routes::REVIEWS).unwrap_or_default()
@@ -196,6 +203,7 @@ fn write_summary(
         );
         out.styled(screen::label(Tone::Warn, "reviews").paragraph(Tone::Plain, &text, columns));
     }
+
     if let Some(network) = network_file(session, state.status.genesis).filter(mirrors::is_mirrored)
     {
         out.lazy_text(move |out| write_join_urls(out, &client, &network));
@@ -214,6 +222,7 @@ fn governance_lines(
     let now = state.status.clock.max(state.status.final_time);
     let voters = Voters::own(session);
     let mut lines = Vec::new();
+
     if !state.proposals.is_empty() {
         let accounts = Some(voter_list(&voters.accounts()));
         let limit = Some(NEEDED_VOTES_MAX);
@@ -238,6 +247,7 @@ fn governance_lines(
             }
         }
     }
+
     let roles = client.call(routes::ROLES).unwrap_or_default();
     for row in &roles {
         if let Some(key) = voters.name(&row.account) {
@@ -248,6 +258,7 @@ fn governance_lines(
             }));
         }
     }
+
     // A private mesh has no terms, and chooses its validators automatically.
     if !state.status.kind.is_membership_closed() {
         let validators = client
@@ -262,6 +273,7 @@ fn governance_lines(
             lines.extend(governance::seats(&validators, &roles, now, columns));
         }
     }
+
     let suggestions: Suggestions = client.call(routes::SUGGESTIONS).unwrap_or_default();
     if let Some(draft) = suggestions
         .draft
@@ -270,6 +282,7 @@ fn governance_lines(
         let text = format!("{} has worsened; run `mesh30k gov suggest`", draft.metric);
         lines.extend(screen::label(Tone::Warn, "tuning").paragraph(Tone::Plain, &text, columns));
     }
+
     if !lines.is_empty() {
         lines.insert(0, Line::default());
     }

@@ -238,6 +238,7 @@ impl Task {
         ) {
             collector::revive(session);
         }
+
         match self {
             Self::Escrow(command) => command.run(session),
             Self::Pull(pull) => pull.run(session),
@@ -339,6 +340,7 @@ impl Retry {
             limits,
             secrets,
         };
+
         if let Some(key) = &self.key {
             let default = Uftns(MAX_COST_DEFAULT.0.saturating_add(task.bill.cost_uftns.0));
             request.mandate = payer::mandate(
@@ -347,6 +349,7 @@ impl Retry {
                 self.max_cost.unwrap_or(default),
             )?;
         }
+
         let recorded_dir = task.output_dir.as_deref().map(PathBuf::from);
         let given_dir = self
             .fetch
@@ -361,10 +364,12 @@ impl Retry {
         } else {
             None
         };
+
         let task = client.retry_task(&task.id, &request)?;
         if self.detach {
             return run::detach(&client, &task);
         }
+
         let mut delivery = Delivery::new(
             client,
             task,
@@ -400,6 +405,7 @@ fn prove(session: &Session, task: &TaskId) -> Result<Output> {
     if !task.state.has_ended() {
         note("The task is still running; this proves only the false results found so far.");
     }
+
     let proofs = client
         .prove_task(&task.id)
         .context("the proof did not finish")?;
@@ -424,6 +430,7 @@ fn prove(session: &Session, task: &TaskId) -> Result<Output> {
             rows.collect(),
         );
     }
+
     let failed = proofs
         .iter()
         .filter(|proof| proof.transaction.is_none())

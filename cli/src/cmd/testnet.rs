@@ -127,6 +127,7 @@ fn dashboard(layout: &Layout) -> Result<String> {
             .context("the network has no nodes")?
             .api_url(),
     );
+
     let names = [OPERATOR].into_iter().chain(USERS.map(|(name, _)| name));
     let wallets = names.map(|name| {
         Ok((
@@ -134,6 +135,7 @@ fn dashboard(layout: &Layout) -> Result<String> {
             Wallet::open(client.clone(), layout.unlock(name)?)?,
         ))
     });
+
     let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0))?;
     let open_files = OpenFiles::beside(&layout.keys_dir());
     let server = Server::new(
@@ -142,6 +144,7 @@ fn dashboard(layout: &Layout) -> Result<String> {
         wallets.collect::<Result<_>>()?,
         &open_files,
     )?;
+
     let url = server.url().to_owned();
     thread::spawn(|| server.run().unwrap_or_else(|error| note(sentence(&error))));
     Ok(url)
@@ -153,6 +156,7 @@ fn down() -> Result<Output> {
             Output::new(&json!({ "stopped": null })).with_line("no local testnet is running")
         );
     };
+
     running.end()?;
     let mut waited = Duration::ZERO;
     while running.is_alive() {
@@ -166,6 +170,7 @@ fn down() -> Result<Output> {
         thread::sleep(DOWN_POLL);
         waited += DOWN_POLL;
     }
+
     let mut out = Output::new(&json!({ "stopped": running.dir.to_string_lossy() }));
     out.line(format!("stopped the testnet in {}", running.dir.display()));
     Ok(out)
@@ -177,6 +182,7 @@ fn status() -> Result<Output> {
         out.line("no local testnet is running; start one with `mesh30k testnet up`");
         return Ok(out);
     };
+
     let rows = rows(&running);
     let mut out = Output::new(&rows);
     out.line(format!(
@@ -184,6 +190,7 @@ fn status() -> Result<Output> {
         running.dir.display(),
         running.pid
     ));
+
     let rows = rows
         .into_iter()
         .map(|row| match row.status {
@@ -218,6 +225,7 @@ fn status() -> Result<Output> {
             }
         })
         .collect();
+
     out.table(
         &[
             "node", "api", "role", "block", "leader", "agents", "peak KiB", "state",
@@ -229,7 +237,7 @@ fn status() -> Result<Output> {
 }
 
 fn rows(running: &RunningTestnet) -> Vec<NodeRow> {
-    let row = |node: &running::RunningNode| {
+    in_parallel(&running.nodes, |node| {
         let answer: Result<Status, ClientError> =
             ApiClient::with_timeout(&node.api, STATUS_TIMEOUT).status();
         let (status, problem) = match answer {
@@ -243,6 +251,5 @@ fn rows(running: &RunningTestnet) -> Vec<NodeRow> {
             status,
             problem,
         }
-    };
-    in_parallel(&running.nodes, row)
+    })
 }

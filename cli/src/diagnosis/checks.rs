@@ -34,6 +34,7 @@ pub(crate) fn diagnose(facts: &Facts) -> Vec<Finding> {
         None
     };
     let ahead_ms = facts.bootstrap.as_deref().and_then(clock_ahead_ms);
+
     let mut findings = vec![
         keys(&facts.keys),
         disk(&facts.disk, status),
@@ -44,6 +45,7 @@ pub(crate) fn diagnose(facts: &Facts) -> Vec<Finding> {
         findings.extend(bootstrap(probes, facts, status.is_some_and(is_connected)));
         findings.push(clock(ahead_ms));
     }
+
     findings.push(process(&facts.process, &facts.start_command));
     findings.extend(
         status
@@ -62,6 +64,7 @@ pub(crate) fn running(status: &Status, ahead_ms: i64) -> Vec<Finding> {
         (true, Some(_)) => 2,
         (true, None) => usize::MAX,
     };
+
     let mut findings: Vec<_> = steps(status, ahead_ms).into_iter().take(reached).collect();
     findings.extend(status.nat.map(nat));
     if status.peers > 0 {
@@ -74,6 +77,7 @@ pub(crate) fn running(status: &Status, ahead_ms: i64) -> Vec<Finding> {
             .iter()
             .map(|warning| Severity::Warn.of_error(Kind::Mesh, warning)),
     );
+
     // These are faults of the mesh, so they do not fail this node's check.
     let of_mesh = status
         .alerts
@@ -83,6 +87,7 @@ pub(crate) fn running(status: &Status, ahead_ms: i64) -> Vec<Finding> {
         severity: Severity::Warn,
         ..alert.clone()
     }));
+
     findings.extend(
         status
             .freezes
@@ -200,6 +205,7 @@ pub(crate) fn disk(disk: &Disk, status: Option<&Status>) -> Finding {
     if disk.free_bytes >= disk.limits.resume_bytes {
         return Severity::Ok.of(Kind::Disk, format!("{free} MiB free in {dir}"));
     }
+
     let has_stopped =
         status.is_some_and(|status| status.disk.state == DiskState::ReadOnly.as_str());
     let severity = if has_stopped || disk.free_bytes < disk.limits.read_only_bytes {
@@ -240,6 +246,7 @@ pub(crate) fn ports(ports: &[Port]) -> Finding {
                 .join(", "),
         );
     };
+
     match refusal {
         ErrorKind::AddrInUse => Severity::Fail
             .of(Kind::Ports, format!("another program listens on {socket}"))
@@ -263,6 +270,7 @@ fn bootstrap(probes: &[Probe], facts: &Facts, has_peers: bool) -> Vec<Finding> {
     } else {
         Severity::Fail
     };
+
     let mut findings = Vec::new();
     if all == 0 {
         findings.push(
@@ -273,6 +281,7 @@ fn bootstrap(probes: &[Probe], facts: &Facts, has_peers: bool) -> Vec<Finding> {
     } else if answering > 0 {
         findings.push(Severity::Ok.of(Kind::Bootstrap, format!("{answering} of {all} answered")));
     }
+
     for probe in probes {
         let Err(miss) = probe.clock_ahead_ms else {
             continue;
@@ -283,6 +292,7 @@ fn bootstrap(probes: &[Probe], facts: &Facts, has_peers: bool) -> Vec<Finding> {
             );
             continue;
         }
+
         let (cause, remedy) = missed(miss);
         let kind = if miss == ProbeFailure::Unresolved {
             Kind::Dns
@@ -300,12 +310,14 @@ fn bootstrap(probes: &[Probe], facts: &Facts, has_peers: bool) -> Vec<Finding> {
             ),
             None => remedy.to_owned(),
         };
+
         findings.push(
             severity
                 .of(kind, format!("{} {cause}", probe.place))
                 .with_remedy(remedy),
         );
     }
+
     if severity == Severity::Fail
         && let Some(variable) = facts.proxy_variable
     {
@@ -382,6 +394,7 @@ fn clock(ahead_ms: Option<i64>) -> Finding {
             "not compared: no bootstrap node reported its time",
         );
     };
+
     let apart = SpanMs(ahead_ms.unsigned_abs());
     let side = if ahead_ms > 0 { "ahead of" } else { "behind" };
     let severity = match apart.0 {
@@ -444,6 +457,7 @@ fn peers(status: &Status) -> Finding {
             ..pause.clone()
         };
     }
+
     match status.peers {
         0 if is_connected(status) => {
             Severity::Ok.of(Kind::Peers, "none connected; this node runs the mesh alone")
@@ -475,6 +489,7 @@ fn ledger(status: &Status, ahead_ms: i64) -> Finding {
         .saturating_sub(status.final_time.0);
     // The node may already have corrected its clock.
     let age = SpanMs(corrected_age_ms.min(status.clock.0.abs_diff(status.final_time.0)));
+
     let height = grouped(status.final_height.0);
     let ProtocolRow {
         version: needed,
@@ -482,6 +497,7 @@ fn ledger(status: &Status, ahead_ms: i64) -> Finding {
         supported,
         ..
     } = status.protocol;
+
     match &status.halted {
         Some(reason) => Severity::Fail.of(Kind::Ledger, reason.clone()),
         None if supported < needed => Severity::Fail
@@ -568,6 +584,7 @@ pub(crate) fn paths(paths: &Paths) -> Option<Finding> {
             .collect::<Vec<_>>()
             .join(", ")
     };
+
     let mut parts = Vec::new();
     if !paths.direct_members.is_empty() {
         parts.push(format!("direct to {}", list(&paths.direct_members)));

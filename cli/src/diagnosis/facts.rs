@@ -87,6 +87,7 @@ impl Facts {
                     .context("probing the bootstrap nodes")?,
             )
         };
+
         let holder = datadir::holder(&config.node.data_dir);
         let process = match holder {
             Some(pid) => match client(config).status() {
@@ -96,6 +97,7 @@ impl Facts {
             },
             None => Process::Stopped,
         };
+
         let keys = Keys::inspect(config);
         let disk = Disk::inspect(config)?;
         let ports = Port::inspect(config, holder.is_some());
@@ -158,6 +160,7 @@ impl Disk {
             .unwrap_or(Path::new("."));
         let reading = mesh30k_chain::disk::read(nearest)
             .with_context(|| format!("checking free space in {}", nearest.display()))?;
+
         let network_type = match mesh30k_platform::mounts::network_file_system(&dir.join("db")) {
             Err(error) if matches!(error.kind(), ErrorKind::Unsupported | ErrorKind::NotFound) => {
                 None
@@ -166,6 +169,7 @@ impl Disk {
                 found.with_context(|| format!("checking the file system of {}", dir.display()))?
             }
         };
+
         Ok(Self {
             dir,
             free_bytes: reading.free_bytes,
@@ -196,23 +200,22 @@ impl Port {
             .collect();
         // The IPv6 half of the default is optional, because a kernel may have no IPv6.
         sockets.dedup_by(|next, first| next.ip().is_unspecified() && next.port() == first.port());
+
         let for_peers = sockets.into_iter().map(|socket| ("--listen", socket));
-        let inspect = |(flag, socket)| {
+        let mut ports = Vec::new();
+        for (flag, socket) in for_peers.chain([("--api-listen", config.api.listen)]) {
             let refusal = if is_running {
                 None
             } else {
                 TcpListener::bind(socket).err().map(|error| error.kind())
             };
-            Self {
+            ports.push(Self {
                 flag,
                 socket,
                 refusal,
-            }
-        };
-        for_peers
-            .chain([("--api-listen", config.api.listen)])
-            .map(inspect)
-            .collect()
+            });
+        }
+        ports
     }
 }
 

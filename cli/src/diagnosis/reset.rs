@@ -30,11 +30,13 @@ pub(crate) fn check(known: &NetworkFile) -> Option<Finding> {
     if !known.genesis().chain.is_test_network() {
         return None;
     }
+
     let url = known.description().pages.get(NetworkFile::JOIN_PAGE)?;
     // A failed download is no evidence of a reset, and other checks report a server that is down.
     let served = download(url)
         .ok()
         .filter(|served| served.fingerprint() != known.fingerprint())?;
+
     let cause = format!(
         "This network was reset: {url} now serves a new network, {}.",
         served.genesis().chain

@@ -31,12 +31,14 @@ fn hint(error: &Error, root: &Command, words: &[&str]) -> Option<String> {
     ) {
         return None;
     }
+
     if let Some(&(_, advice)) = ADVICE
         .iter()
         .find(|(name, _)| words.starts_with(&Vec::from_iter(name.split(' '))))
     {
         return Some(advice.to_owned());
     }
+
     let (command, depth) = descend(root, words);
     if !command.has_subcommands() || depth == words.len() {
         if error.kind() != ErrorKind::UnknownArgument {
@@ -48,6 +50,7 @@ fn hint(error: &Error, root: &Command, words: &[&str]) -> Option<String> {
             .find(|(other, own)| *other == given && find_option(command, own).is_some())?;
         return Some(format!("did you mean `{option}`?"));
     }
+
     let (group, unknown) = words.split_at(depth);
     let mut found = suggestions(root, group, unknown);
     if error.kind() != ErrorKind::InvalidSubcommand {
@@ -60,6 +63,7 @@ fn hint(error: &Error, root: &Command, words: &[&str]) -> Option<String> {
         let names: Vec<_> = visible.map(Command::get_name).collect();
         return Some(format!("choose one of {}", names.join(", ")));
     }
+
     let quoted: Vec<_> = found
         .iter()
         .take(SUGGESTIONS_MAX)
@@ -159,16 +163,17 @@ fn rank(name: &str, group: &[&str], unknown: &[&str]) -> Option<Rank> {
     } else {
         2 * typing_errors(word, last)?
     };
+
     let is_in_other_group = !parents.starts_with(group);
-    let is_next_word = |parent: &&str| {
-        unknown
-            .get(1)
-            .is_some_and(|next| typing_errors(next, parent).is_some())
-    };
+    let has_next_word = unknown.get(1).is_some_and(|next| {
+        parents
+            .iter()
+            .any(|parent| typing_errors(next, parent).is_some())
+    });
     let rank = Rank {
         is_in_other_group,
         distance,
-        lacks_next_word: !parents.iter().any(is_next_word),
+        lacks_next_word: !has_next_word,
         depth: path.len(),
     };
     (!is_in_other_group || distance == 0).then_some(rank)

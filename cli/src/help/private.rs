@@ -66,6 +66,7 @@ fn hide_payment_options(command: Command, full_help: &str) -> Command {
         "{}\n\n`{full_help}` also shows the options for public networks.",
         kept.join("\n")
     );
+
     command.after_help(notes).mut_args(|arg| {
         if is_payment(&arg) {
             arg.hide(true)

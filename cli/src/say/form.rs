@@ -66,6 +66,7 @@ impl Matcher {
     fn any_order(&self, needs: &[Choice], allows: &Choice, tokens: &[Token]) -> Option<Slots> {
         let mut slots = Slots::new();
         let mut covered = BTreeSet::new();
+
         for (choice, is_needed) in needs
             .iter()
             .map(|choice| (choice, true))
@@ -84,12 +85,14 @@ impl Matcher {
                     is_met = true;
                 }
             }
+
             // Reject the sentence if one entry of `needs` captures two values. The command would
             // silently ignore one of them.
             if is_needed && (!is_met || slots.len() > known + 1) {
                 return None;
             }
         }
+
         (covered.len() == tokens.len()).then_some(slots)
     }
 
@@ -97,11 +100,13 @@ impl Matcher {
         let Some((step, later)) = steps.split_first() else {
             return tokens.is_empty().then(|| slots.clone());
         };
+
         let (choice, next, may_skip) = match step {
             Step::Once(choice) => (choice, later, false),
             Step::Maybe(choice) => (choice, later, true),
             Step::Repeated(choice) => (choice, steps, true),
         };
+
         let taken = choice.iter().find_map(|phrase| {
             let (length, values) = self.phrase(phrase, tokens, false)?;
             self.in_order(next, tokens.get(length..)?, &joined(slots, values)?)
@@ -120,6 +125,7 @@ impl Matcher {
         plurals: bool,
     ) -> Option<(usize, Slots)> {
         let mut values = Slots::new();
+
         for (index, wanted) in phrase.split('_').enumerate() {
             match (
                 wanted
@@ -140,6 +146,7 @@ impl Matcher {
                 _ => return None,
             }
         }
+
         Some((phrase.split('_').count(), values))
     }
 

@@ -45,6 +45,7 @@ impl Grammar {
                 vocabulary: BTreeSet::new(),
             },
         };
+
         for (head, rest) in RULES.lines().filter_map(|line| line.trim().split_once(' ')) {
             let form = match head {
                 "#" => None,
@@ -73,10 +74,12 @@ impl Grammar {
                     None
                 }
             };
+
             if let Some(rule) = grammar.rules.last_mut() {
                 rule.forms.extend(form);
             }
         }
+
         grammar
     }
 
@@ -114,6 +117,7 @@ impl Grammar {
             .into_iter()
             .chain(with_tails)
             .filter(|tokens| tokens.len() <= TOKENS_MAX);
+
         readings.find_map(|tokens| {
             // "freeze sector 3?" is a question, whereas "could you freeze sector 3?" is a request.
             let wonders = sentence.trim_end_matches([' ', '!']).ends_with('?')
@@ -127,9 +131,11 @@ impl Grammar {
         while let Some(rest) = self.after("@polite", tokens) {
             tokens = rest;
         }
+
         // Do not match an imperative against query patterns, which accept any word order. A
         // misunderstood instruction must fail instead of running a query.
         let is_question = self.after("@order", tokens).is_none() && !self.has("@advice", tokens);
+
         self.rules.iter().find_map(|rule| {
             let mut forms = rule
                 .forms
@@ -209,6 +215,7 @@ impl Grammar {
                 }
             }),
         });
+
         let help = help.to_lowercase();
         let weighted: [(usize, Vec<&str>); 3] = [
             (4, name.split([' ', '-']).collect()),
@@ -218,16 +225,20 @@ impl Grammar {
                 help.split(|letter: char| !letter.is_alphabetic()).collect(),
             ),
         ];
-        let score = |token: Token| match &token {
-            Token::Word(word) if !self.has("@filler", std::slice::from_ref(&token)) => weighted
-                .iter()
-                .filter(|(_, words)| words.iter().any(|known| is_near(word, known)))
-                .map(|(weight, _)| weight)
-                .sum(),
-            Token::Word(_) => 0,
-            Token::Value(slot, _) => usize::from(help.contains(slot)),
-        };
-        Token::all(sentence).into_iter().flatten().map(score).sum()
+
+        let scores = Token::all(sentence)
+            .into_iter()
+            .flatten()
+            .map(|token| match &token {
+                Token::Word(word) if !self.has("@filler", std::slice::from_ref(&token)) => weighted
+                    .iter()
+                    .filter(|(_, words)| words.iter().any(|known| is_near(word, known)))
+                    .map(|(weight, _)| weight)
+                    .sum(),
+                Token::Word(_) => 0,
+                Token::Value(slot, _) => usize::from(help.contains(slot)),
+            });
+        scores.sum()
     }
 }
 

@@ -23,6 +23,8 @@ impl Translation {
         {
             return None;
         }
+
+        // Derive the slots that a template may use but a sentence does not name.
         let scope = ["agent", "cluster", "sector"]
             .into_iter()
             .find_map(|slot| Some(format!("{slot}:{}", slots.get(slot)?)));
@@ -44,7 +46,10 @@ impl Translation {
                 .into_iter()
                 .filter_map(|(slot, value)| Some((slot, value?))),
         );
+
         let mut arguments = Vec::new();
+
+        // Brackets enclose optional parts, which are dropped if they lack a value.
         for (index, part) in template.split(['[', ']']).enumerate() {
             let words: Option<Vec<String>> = part
                 .split_whitespace()
@@ -57,6 +62,7 @@ impl Translation {
                 words?
             });
         }
+
         Some(Self { arguments, writes })
     }
 }

@@ -55,12 +55,14 @@ impl Token {
         {
             sentence = format!("{before} \"{quoted}\"{after}");
         }
+
         let mut tokens = Vec::new();
         for (index, part) in sentence.split('"').enumerate() {
             if index % 2 == 1 {
                 tokens.push(Self::Value("text", part.to_owned()));
                 continue;
             }
+
             let words = words(part);
             let words: Vec<&str> = words.iter().map(String::as_str).collect();
             let mut rest = words.as_slice();
@@ -69,6 +71,7 @@ impl Token {
                 rest = rest.get(length..)?;
             }
         }
+
         sentence
             .matches('"')
             .count()
@@ -82,10 +85,12 @@ impl Token {
         if let Some((slot, value, length)) = named(words).or_else(|| span(words)) {
             return Some((Self::Value(slot, value), length));
         }
+
         let follows = |words: &[&str]| matches!(before.last(), Some(Self::Word(last)) if words.contains(&last.as_str()));
         let is_decimal = word
             .split_once('.')
             .is_some_and(|(whole, part)| is_digits(whole) && is_digits(part));
+
         let token = match number(word).map(|number| number.to_string()) {
             // A number that follows another value is not a row limit, e.g. the 4 in "sectors 3 and
             // 4".
@@ -121,6 +126,7 @@ fn words(text: &str) -> Vec<String> {
             words.push(word.to_owned());
             continue;
         }
+
         let mut word = word.to_lowercase();
         if matches!(
             (last, word.as_str()),
@@ -135,6 +141,7 @@ fn words(text: &str) -> Vec<String> {
         if word == "number" && NUMBERED.contains(&last) {
             continue;
         }
+
         if !word.starts_with(|first: char| first.is_ascii_digit() || first == '-') {
             word = word.replacen(':', " ", 1);
         }
@@ -153,13 +160,6 @@ fn words(text: &str) -> Vec<String> {
 /// Parses a named entity such as `cluster 3-2`. Returns the placeholder name, the value and the
 /// number of words consumed.
 fn named(words: &[&str]) -> Option<(&'static str, String, usize)> {
-    let is_pair = |word: &str, between| {
-        word.split_once(between)
-            .is_some_and(|(a, b)| is_digits(a) && is_digits(b))
-    };
-    let is_hex = |word: &str, digits| {
-        word.len() == digits && word.bytes().all(|byte| byte.is_ascii_hexdigit())
-    };
     let (slot, value, length) = match *words {
         ["cluster", id, ..] if is_pair(id, '-') => ("cluster", id, 2),
         ["conflict", id, ..] if is_pair(id, ':') => ("conflict", id, 2),
@@ -203,23 +203,19 @@ fn named(words: &[&str]) -> Option<(&'static str, String, usize)> {
     Some((slot, value.to_owned(), length))
 }
 
+/// Returns whether `word` is two numbers with `between` in the middle.
+fn is_pair(word: &str, between: char) -> bool {
+    word.split_once(between)
+        .is_some_and(|(a, b)| is_digits(a) && is_digits(b))
+}
+
+fn is_hex(word: &str, digits: usize) -> bool {
+    word.len() == digits && word.bytes().all(|byte| byte.is_ascii_hexdigit())
+}
+
 /// Parses a duration such as `an hour`, `90 minutes` or `2h` into minutes. Returns the same tuple
 /// as [`named`].
 fn span(words: &[&str]) -> Option<(&'static str, String, usize)> {
-    let minutes = |count: &str, unit: &str| {
-        let unit = match unit {
-            "m" | "min" | "mins" | "minute" | "minutes" => 1,
-            "h" | "hr" | "hrs" | "hour" | "hours" => 60,
-            "d" | "day" | "days" => 1_440,
-            "week" | "weeks" => 10_080,
-            _ => return None,
-        };
-        if ["a", "an", "next"].contains(&count) {
-            Some(unit)
-        } else {
-            number(count)?.checked_mul(unit)
-        }
-    };
     let (minutes, length) = match *words {
         ["half", "an", "hour", ..] | ["a", "half", "hour", ..] => (30, 3),
         ["an", "hour", "and", "a", "half", ..] => (90, 5),
@@ -232,6 +228,23 @@ fn span(words: &[&str]) -> Option<(&'static str, String, usize)> {
         [] => return None,
     };
     Some(("minutes", minutes.to_string(), length))
+}
+
+/// Converts a count and a unit, such as `2` and `hours`, to minutes.
+fn minutes(count: &str, unit: &str) -> Option<u64> {
+    let unit = match unit {
+        "m" | "min" | "mins" | "minute" | "minutes" => 1,
+        "h" | "hr" | "hrs" | "hour" | "hours" => 60,
+        "d" | "day" | "days" => 1_440,
+        "week" | "weeks" => 10_080,
+        _ => return None,
+    };
+
+    if ["a", "an", "next"].contains(&count) {
+        Some(unit)
+    } else {
+        number(count)?.checked_mul(unit)
+    }
 }
 
 fn number(word: &str) -> Option<u64> {

@@ -131,6 +131,7 @@ impl AgentCounts {
     pub(crate) fn legend(&self, mut line: Line, columns: usize) -> Vec<Line> {
         let indent = Tone::Plain.of(" ".repeat(line.width()));
         let mut lines = Vec::new();
+
         for (mark, agents) in self.present() {
             let words = format!(" {} {}", grouped(agents as u64), mark.appearance().2);
             let entry = |line: Line| {
@@ -142,6 +143,7 @@ impl AgentCounts {
             }
             line = entry(line);
         }
+
         lines.push(line);
         lines
     }

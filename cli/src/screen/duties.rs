@@ -39,6 +39,7 @@ impl Duty {
             // Hardware takes effect at once, so it is never pending.
             Declaration::Hardware(hardware) => format!("hardware {}g", hardware.embodied_g),
         };
+
         Self {
             text: format!("{name} declares {}, with {evidence}", record.what),
             command: format!("mesh30k gov carbon attest {account} {arguments}"),

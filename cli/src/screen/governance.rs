@@ -61,28 +61,22 @@ pub(crate) fn needed_votes(
     let Some(first) = page.proposals.first() else {
         return Vec::new();
     };
-    let voter = |voter: &VoterRow| match (voter.choice, &voter.delegate) {
-        (Some(choice), Some(delegate)) => Some(format!(
-            "; delegate {} voted {choice} for {}",
-            name(delegate),
-            name(&voter.account)
-        )),
-        (None, _) if voter.power != Some(0) => {
-            Some(format!("; {} has not voted", name(&voter.account)))
-        }
-        _ => None,
-    };
+
     let mut heading = "to vote";
     let mut lines = Vec::new();
     for row in &page.proposals {
-        let text =
-            proposal_sentence(row, now) + &row.voters.iter().filter_map(voter).collect::<String>();
+        let remarks = row
+            .voters
+            .iter()
+            .filter_map(|voter| voter_remark(voter, name));
+        let text = proposal_sentence(row, now) + &remarks.collect::<String>();
         lines.extend(label(Tone::Warn, std::mem::take(&mut heading)).paragraph(
             Tone::Plain,
             &text,
             columns,
         ));
     }
+
     lines.push(command(&format!("mesh30k gov show {}", first.proposal)));
     if page.more > 0 {
         let text = format!("and {} more with less support", grouped(page.more));
@@ -93,6 +87,21 @@ pub(crate) fn needed_votes(
         )));
     }
     lines
+}
+
+/// Says that a voter has not voted, or that its delegate has voted for it.
+fn voter_remark(voter: &VoterRow, name: &dyn Fn(&AccountId) -> String) -> Option<String> {
+    match (voter.choice, &voter.delegate) {
+        (Some(choice), Some(delegate)) => Some(format!(
+            "; delegate {} voted {choice} for {}",
+            name(delegate),
+            name(&voter.account)
+        )),
+        (None, _) if voter.power != Some(0) => {
+            Some(format!("; {} has not voted", name(&voter.account)))
+        }
+        _ => None,
+    }
 }
 
 /// Returns whether one of the `own` accounts is an operator, a validator or a role holder. Only
@@ -131,6 +140,7 @@ pub(crate) fn seats(
         );
         warnings.push((text, "mesh30k gov propose validator --help"));
     }
+
     let expired = validators
         .iter()
         .filter(|row| row.term_ends.is_some_and(|ends| ends <= now));
@@ -142,6 +152,7 @@ pub(crate) fn seats(
         );
         warnings.push((text, "mesh30k gov propose validator --help"));
     }
+
     let ending = [
         (
             "validator term",
@@ -172,6 +183,7 @@ pub(crate) fn seats(
             fix,
         ));
     }
+
     let mut heading = "seats";
     let mut lines = Vec::new();
     for (text, fix) in warnings {

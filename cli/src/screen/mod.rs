@@ -73,12 +73,14 @@ pub(crate) fn headline(status: &Status, pool: Option<&pool::PoolAnswer>) -> Line
         .iter()
         .filter(|alert| Some(alert.severity) == worst)
         .count();
+
     // The members of a private mesh sleep and restart routinely, so only `report` shows its SLOs.
     let missed_slos = if status.kind.is_membership_closed() {
         0
     } else {
         status.slis.missed().count()
     };
+
     let verdict = match worst {
         None | Some(Severity::Ok) => match missed_slos {
             0 => match pool::trouble(pool) {
@@ -104,6 +106,7 @@ pub(crate) fn headline(status: &Status, pool: Option<&pool::PoolAnswer>) -> Line
         Some(Severity::Wait) => Tone::Neutral.of("Getting ready"),
         Some(Severity::Warn) => Tone::Warn.of(count(alike, "warning")),
     };
+
     let verdict = match status
         .alerts
         .iter()
@@ -114,6 +117,7 @@ pub(crate) fn headline(status: &Status, pool: Option<&pool::PoolAnswer>) -> Line
         0 => verdict,
         warnings => verdict.and(Tone::Plain, format!(", {}", count(warnings, "warning"))),
     };
+
     let node = match (&status.name, status.node) {
         (Some(name), _) => name.to_string(),
         (None, Some(node)) => format!("node {node}"),
@@ -124,6 +128,7 @@ pub(crate) fn headline(status: &Status, pool: Option<&pool::PoolAnswer>) -> Line
         NetworkKind::Public if status.one_party.is_empty() => "public network",
         NetworkKind::Public => "run by one party",
     };
+
     verdict
         .and(Tone::Dim, " · ")
         .and(Tone::Plain, format!("{node} of {}", status.chain))

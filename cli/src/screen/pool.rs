@@ -22,20 +22,25 @@ pub(crate) fn lines(answer: &PoolAnswer, columns: usize) -> Vec<Line> {
             return head.paragraph(Tone::Plain, &format!("currently unknown: {error}"), columns);
         }
     };
+
     let mut lines = head.paragraph(
         Tone::Plain,
         &format!("{}, {}", machine_count(pool), load(pool)),
         columns,
     );
+
     let mut machines: Vec<&MachineRow> = pool.machines.iter().collect();
     machines.sort_by_key(|machine| machine.usage.is_none());
     for rows in [
         machine_table(pool, machines.into_iter().take(ROWS_MAX)),
         people_table(pool),
     ] {
-        lines.extend(rows.first().map(|_| Line::default()));
+        if !rows.is_empty() {
+            lines.push(Line::default());
+        }
         lines.extend(rows.into_iter().map(|row| Tone::Plain.of(row)));
     }
+
     if pool.machines.len() > ROWS_MAX {
         lines.push(Tone::Dim.of(" For all machines, run `mesh30k mesh member list`."));
     }
@@ -119,14 +124,13 @@ pub(crate) fn machine_table<'a>(
     machines: impl Iterator<Item = &'a MachineRow>,
 ) -> Vec<String> {
     let resources = resources(pool);
-    let row = |machine: &MachineRow| {
+    let rows = machines.map(|machine| {
         let mut cells = vec![machine.name.clone()];
         match &machine.usage {
             Some(usage) => {
-                let reserved = |(_, amount): &Resource| {
+                cells.extend(resources.iter().map(|(_, amount)| {
                     format!("{} of {}", amount(usage.load.reserved), amount(usage.total))
-                };
-                cells.extend(resources.iter().map(reserved));
+                }));
                 cells.push(measured(usage.used));
                 let free = resources
                     .iter()
@@ -137,13 +141,14 @@ pub(crate) fn machine_table<'a>(
         }
         cells.push(state(machine));
         cells
-    };
+    });
+
     let reserved = reserved_headings(&resources);
     let mut headings = vec!["machine"];
     headings.extend(reserved.iter().map(String::as_str));
     headings.extend(["used by all programs", "free for others", "state"]);
     let right: Vec<usize> = (1..headings.len() - 1).collect();
-    table(&headings, &right, machines.map(row).collect())
+    table(&headings, &right, rows.collect())
 }
 
 fn measured(used: MeasuredUse) -> String {
@@ -162,25 +167,27 @@ fn people_table(pool: &PoolUsage) -> Vec<String> {
     if pool.people.is_empty() {
         return Vec::new();
     }
+
     let resources = resources(pool);
-    let row = |PersonRow { name, load, .. }: &PersonRow| {
-        let jobs = [load.jobs.running, load.jobs.paused, load.jobs.queued]
-            .map(|jobs| grouped(jobs.into()));
-        [name.clone()]
-            .into_iter()
-            .chain(jobs)
-            .chain(resources.iter().map(|(_, amount)| amount(load.reserved)))
-            .collect()
-    };
+    let rows = pool
+        .people
+        .iter()
+        .take(ROWS_MAX)
+        .map(|PersonRow { name, load, .. }| {
+            let jobs = [load.jobs.running, load.jobs.paused, load.jobs.queued]
+                .map(|jobs| grouped(jobs.into()));
+            [name.clone()]
+                .into_iter()
+                .chain(jobs)
+                .chain(resources.iter().map(|(_, amount)| amount(load.reserved)))
+                .collect()
+        });
+
     let reserved = reserved_headings(&resources);
     let mut headings = vec!["person", "running", "paused", "queued"];
     headings.extend(reserved.iter().map(String::as_str));
     let right: Vec<usize> = (1..headings.len()).collect();
-    table(
-        &headings,
-        &right,
-        pool.people.iter().take(ROWS_MAX).map(row).collect(),
-    )
+    table(&headings, &right, rows.collect())
 }
 
 /// A column's heading, and how it formats its resource.

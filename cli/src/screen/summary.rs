@@ -155,6 +155,7 @@ impl Summary<'_> {
             ChangeKind::Breaker => format!("breaker of {subject} {state}"),
             _ => format!("{} {state}", subject.replace(':', " ")),
         };
+
         // This reason counts the nodes' built-in workers as agents.
         if *kind == ChangeKind::Mode
             && *state == Mode::Full.to_string()
@@ -213,18 +214,15 @@ impl Summary<'_> {
     fn must_stay(&self) -> Option<String> {
         let status = &self.state.status;
         let names: Vec<&str> = status.must_stay.iter().map(|name| name.as_str()).collect();
+
         // A validator with a full disk is online, but does not vote.
-        let has_no_seat = |node: NodeId| {
-            self.members
-                .iter()
-                .any(|member| member.node == node && !member.is_validator)
-        };
         let full = pool::machines_in(self.pool, HostCondition::DiskFull);
         let full: Vec<&str> = full
             .iter()
-            .filter(|row| !has_no_seat(row.node))
+            .filter(|row| !self.has_no_seat(row.node))
             .map(|row| row.name.as_str())
             .collect();
+
         if !status.kind.is_membership_closed() || !status.not_ready.is_empty() {
             return None;
         }
@@ -262,12 +260,14 @@ impl Summary<'_> {
         } else {
             status.role.as_str()
         };
+
         // Most agents of a private mesh are its nodes' built-in workers, which nobody has attached.
         let agents = if status.kind.is_membership_closed() {
             String::new()
         } else {
             count(status.hosted_agents, "agent") + ", "
         };
+
         let mut sentences = vec![
             format!(
                 "{role} with {agents}{}, {reached}",
@@ -284,6 +284,7 @@ impl Summary<'_> {
             self.members,
         ));
         sentences.extend(paths(&status.paths).map(|finding| format!("paths: {}", finding.cause)));
+
         if !status.kind.is_membership_closed()
             && let Some(Ok(own)) = self.pool
         {
@@ -293,6 +294,7 @@ impl Summary<'_> {
                 "for everyone's work, run `mesh30k market carbon report --by account`".to_owned(),
             );
         }
+
         let hubs: Vec<String> = status.hubs.iter().map(|hub| self.node_name(*hub)).collect();
         if !hubs.is_empty() {
             sentences.push(format!("hubs: {}", hubs.join(", ")));
@@ -310,6 +312,7 @@ impl Summary<'_> {
         let Some(earnings) = &self.state.earnings else {
             return Vec::new();
         };
+
         let work = earnings.total;
         let span = if earnings.is_complete {
             "in the last day"
@@ -323,6 +326,7 @@ impl Summary<'_> {
             let parts = count(work.parts as usize, "task");
             format!("{income} for {parts} {span}")
         };
+
         let (balance, grant) = self
             .state
             .account
@@ -350,6 +354,13 @@ impl Summary<'_> {
             .filter(is_shown)
             .map(|row| self.duty(row))
             .collect()
+    }
+
+    /// Returns whether `node` is known to be a member that is not a validator.
+    fn has_no_seat(&self, node: NodeId) -> bool {
+        self.members
+            .iter()
+            .any(|member| member.node == node && !member.is_validator)
     }
 
     fn node_name(&self, node: NodeId) -> String {
@@ -396,6 +407,7 @@ impl Summary<'_> {
                 )
             }
         };
+
         let leader = status
             .leader
             .map(|node| format!(", leader {}", self.node_name(node)))
@@ -404,6 +416,7 @@ impl Summary<'_> {
             "{tip}{leader}, {} waiting",
             count(status.mempool, "transaction")
         )];
+
         if let Some(PendingUpgrade {
             version,
             ready,
@@ -431,6 +444,7 @@ impl Summary<'_> {
         let Some(mode) = health.mode else {
             return "not assessed yet".to_owned();
         };
+
         let breakers = count(health.breakers.len(), "breaker");
         let open = count(conflicts.open as usize, "conflict");
         let service = match mode {

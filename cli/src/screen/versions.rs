@@ -7,35 +7,40 @@ use mesh30k_ledger::types::NodeId;
 /// Returns the peers' versions in a few words if they all run `own`, and otherwise with their
 /// names. Returns `None` if no version is known.
 pub(crate) fn sentence(own: &str, peers: &[VersionRow], members: &[MemberRow]) -> Option<String> {
-    let name = |node: &NodeId| match members.iter().find(|member| member.node == *node) {
-        Some(member) => member.name.to_string(),
-        None => format!("node {node}"),
-    };
-    let describe = |row: &VersionRow| {
-        let mut text = format!(
-            "{} on {}",
-            row.version,
-            row.nodes.iter().map(name).collect::<Vec<_>>().join(", ")
-        );
-        let unnamed = row.count.saturating_sub(row.nodes.len());
-        if unnamed > 0 {
-            text.push_str(&format!(" and {unnamed} more"));
-        }
-        if !row.is_compatible {
-            text.push_str(" (incompatible)");
-        }
-        text
-    };
     match peers {
         [] => None,
         [only] if only.version == own && only.is_compatible => {
             Some(format!("all connected nodes run version {own}"))
         }
-        _ => Some(format!(
-            "versions: {own} here; {}",
-            peers.iter().map(describe).collect::<Vec<_>>().join("; ")
-        )),
+        _ => {
+            let rows: Vec<_> = peers.iter().map(|row| describe(row, members)).collect();
+            Some(format!("versions: {own} here; {}", rows.join("; ")))
+        }
     }
+}
+
+/// Names the nodes that run one version.
+fn describe(row: &VersionRow, members: &[MemberRow]) -> String {
+    let names = row.nodes.iter().map(|node: &NodeId| {
+        match members.iter().find(|member| member.node == *node) {
+            Some(member) => member.name.to_string(),
+            None => format!("node {node}"),
+        }
+    });
+    let mut text = format!(
+        "{} on {}",
+        row.version,
+        names.collect::<Vec<_>>().join(", ")
+    );
+
+    let unnamed = row.count.saturating_sub(row.nodes.len());
+    if unnamed > 0 {
+        text.push_str(&format!(" and {unnamed} more"));
+    }
+    if !row.is_compatible {
+        text.push_str(" (incompatible)");
+    }
+    text
 }
 
 #[cfg(test)]

@@ -120,6 +120,7 @@ impl Session {
     fn simulate(&self, key: &str, op: &Operation) -> Result<(TransactionFile, DryRunRow)> {
         let client = self.client()?;
         let (account, policy) = self.sender(key)?;
+
         // The simulation sees only final transactions, so it must not skip the nonces of pending
         // ones.
         let next_nonce = || anyhow::Ok(client.account(&op.sender(account))?.next_nonce);
@@ -152,6 +153,7 @@ impl Session {
         let file = TransactionFile::draft(&client, account, &policy, op, options)?;
         let tx = file.transaction();
         let shown = path.display();
+
         // A rejection is only a warning, because the state may change before the file is submitted.
         let simulated = file.simulate(&client)?;
         let is_next = matches!(tx.op, Operation::Freeze(_))
@@ -162,9 +164,11 @@ impl Session {
                 simulated.outcome
             ));
         }
+
         create(path, &file.text())?;
         self.written.get_or_init(|| ());
         self.remember_file(&file, path);
+
         let id = tx.id();
         let missing = file.missing();
         let nonce = tx.nonce;

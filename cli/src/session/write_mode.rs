@@ -165,6 +165,7 @@ fn mode_of(parent: &ArgMatches, path: &str) -> WriteMode {
     if !is_write && !is_listed(&DRY_RUN_ONLY, path, name) {
         return mode_of(matches, &join(path, name));
     }
+
     if matches.get_flag("dry_run") {
         return WriteMode::DryRun;
     }
@@ -174,6 +175,7 @@ fn mode_of(parent: &ArgMatches, path: &str) -> WriteMode {
     let Some(file) = matches.get_one::<PathBuf>("offline") else {
         return WriteMode::Send;
     };
+
     let valid_ms = if is_listed(&[FREEZES], path, name) {
         None
     } else {

@@ -42,6 +42,7 @@ fn fitted(
     for cell in rows.iter_mut().flatten() {
         *cell = visible(cell).into_owned();
     }
+
     let Some(widths) = widths(headings, &rows, columns) else {
         if let Some(lines) = continued(headings, right, &rows, columns) {
             return lines;
@@ -57,6 +58,7 @@ fn fitted(
             .map(Line::to_string)
             .collect();
     };
+
     let fit = |(column, cell): (usize, &str)| match widths.get(column) {
         Some(&most) if width(cell) > most => wrap(cell, "", most).join("\n"),
         _ => cell.to_owned(),
@@ -69,11 +71,13 @@ fn fitted(
         rows.iter()
             .map(|row| row.iter().map(String::as_str).enumerate().map(fit)),
     );
+
     for index in right {
         if let Some(column) = table.column_mut(*index) {
             column.set_cell_alignment(CellAlignment::Right);
         }
     }
+
     table
         .to_string()
         .lines()
@@ -92,6 +96,7 @@ fn continued(
     if rows.iter().flatten().any(|cell| width(cell) > columns / 2) {
         return None;
     }
+
     let fitting =
         (3..headings.len()).rfind(|end| widths(&headings[..*end], rows, columns).is_some())?;
     let part = |others: std::ops::Range<usize>| {
@@ -128,6 +133,7 @@ fn widths(headings: &[&str], rows: &[Vec<String>], columns: usize) -> Option<Vec
             },
         )
     });
+
     let mut bounds: Vec<(usize, usize)> = bounds.collect();
     while bounds.iter().map(|(wanted, _)| wanted + GAP).sum::<usize>() > columns {
         bounds

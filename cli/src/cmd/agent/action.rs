@@ -65,6 +65,7 @@ impl Step {
             (None, Some(Ok(signal))) => Exit::Signal(signal).to_string(),
             (None, _) => format!("ended with {status}"),
         };
+
         match line {
             Some(line) => Self::failed(&format!("the program {end}: {line}")),
             None => Self::failed(&format!("the program {end}")),

@@ -160,10 +160,12 @@ impl Attach {
                     .to_owned()
             ));
         }
+
         let name = match definition.program()? {
             Some(program) if self.mcp && self.name.is_none() => name_of_server(session, &program)?,
             _ => self.name()?,
         };
+
         // A person is asked a trial question only on request. A tool could have effects.
         let has_trial =
             !self.no_trial && !definition.person && !definition.mcp && definition.takes_tasks();
@@ -171,9 +173,11 @@ impl Attach {
             None if has_trial => Some(TRIAL_INPUT.to_owned()),
             given => given,
         };
+
         if definition.has_concurrent_runs() {
             note(PRIVATE_DIRECTORIES);
         }
+
         if self.manual {
             attach_manual(session, name, &definition)
         } else if self.save {
@@ -188,12 +192,12 @@ impl Attach {
             .model
             .as_deref()
             .and_then(|model| agent_name_of(model).ok());
-        let unnamed = || {
+        let name = self.name.or(self.person).or(of_model).ok_or_else(|| {
             UsageError(format!(
                 "a model's name must have 1 to {MODEL_ID_BYTES_MAX} bytes of printable text"
             ))
-        };
-        let name = self.name.or(self.person).or(of_model).ok_or_else(unnamed)?;
+        })?;
+
         if self.model.is_some() && is_virtual(name.as_str()) {
             return Err(UsageError(format!(
                 "the model name `{name}` is reserved for the gateway; give another NAME"
@@ -204,11 +208,13 @@ impl Attach {
 
     fn definition(&self, session: &Session) -> Result<Definition> {
         checks::parse(&self.block, &self.flag)?;
-        let caller = |who: &String| {
+
+        let allowed = self.allow.iter().map(|who| {
             who.parse::<Allowed>()
                 .or_else(|_| session.account(who).map(Allowed::Account))
-        };
+        });
         let input_schema = self.input_schema.as_deref().map(read_schema).transpose()?;
+
         Ok(Definition {
             command: self.program.clone(),
             description: self.description.clone(),
@@ -223,7 +229,7 @@ impl Attach {
             api_key_file: self.api_key_file.clone(),
             context: self.context,
             person: self.person.is_some(),
-            allow: Some(self.allow.iter().map(caller).collect::<Result<_>>()?),
+            allow: Some(allowed.collect::<Result<_>>()?),
             block: self.block.clone(),
             flag: self.flag.clone(),
             skill: self.skill,
@@ -265,9 +271,11 @@ fn attach_manual(session: &Session, name: AgentName, definition: &Definition) ->
         timeout_ms: None,
         ..declared
     };
+
     let attached = owner.call(routes::ATTACH_AGENT.with(&declared))?;
     let row = owner.call(routes::AGENT.at(&name))?;
     trial::wait_listed(&owner, &row)?;
+
     let exports = format!(
         "export MESH30K_API={} TOKEN={}",
         owner.base(),

@@ -166,12 +166,9 @@ impl Definition {
                 message: error.message().replace('\n', " "),
             }
         })?;
-        if [!it.command.is_empty(), it.model.is_some(), it.person]
-            .into_iter()
-            .filter(|is_set| *is_set)
-            .count()
-            != 1
-        {
+
+        let kinds = [!it.command.is_empty(), it.model.is_some(), it.person];
+        if kinds.into_iter().filter(|is_set| *is_set).count() != 1 {
             return Err(DefinitionError::NotOneKind);
         }
         if it.resident && it.command.is_empty() {
@@ -186,6 +183,7 @@ impl Definition {
             });
         }
         it.check_subscription(true)?;
+
         Ok(it)
     }
 
@@ -227,11 +225,13 @@ impl Definition {
                     .map(|folders| ("PATH".to_owned(), folders)),
             );
         }
+
         if let Some(file) = &mut it.api_key_file {
             *file = std::path::absolute(&file)?;
         } else if let Some(key) = self.api_key()? {
             it.environment.insert(API_KEY_VARIABLE.to_owned(), key);
         }
+
         let text = format!("{HEAD}{}", toml::to_string(&it)?);
         if text.len() as u64 > DEFINITION_BYTES_MAX {
             let bytes = text.len();
@@ -320,6 +320,7 @@ impl Definition {
                 _ => return Ok(None),
             },
         };
+
         let key = key.trim();
         if key.is_empty() || !key.bytes().all(|byte| byte.is_ascii_graphic()) {
             let source = self
@@ -349,6 +350,7 @@ impl Definition {
         } else {
             Skill::default()
         };
+
         let price = self
             .price
             .as_deref()
@@ -361,6 +363,7 @@ impl Definition {
             .map(str::parse::<Uftns>)
             .transpose()
             .context("invalid spending limit")?;
+
         let skill = self.skill.unwrap_or(usual);
         let slots = found.map_or(1, |found| {
             found
@@ -369,6 +372,7 @@ impl Definition {
                 .unwrap_or(MODEL_SLOTS)
                 .min(MODEL_SLOTS_MAX)
         });
+
         // Clients use the name that the owner typed: the model's, unless the agent has a name of
         // its own.
         let id = self
@@ -388,6 +392,7 @@ impl Definition {
             }),
             _ => None,
         };
+
         Ok(Declaration {
             tools: Vec::new(),
             name,

@@ -73,14 +73,17 @@ impl GateControl {
     ) -> Result<i64, NoStart> {
         self.next::<()>()?;
         let window = await_go();
+
         // In this order, a pause between the two readings cannot make the start early.
         let now_us = wall_us();
         let now = BootTimeUs::now();
         let to_boot_us = |time_us: i64| now.plus_us(time_us.saturating_sub(now_us)).0;
         let bounds_us = window.map(|window| [window.at_us, window.not_after_us].map(to_boot_us));
+
         if bounds_us.is_none_or(|bounds_us| send(&self.0, &bounds_us).is_err()) {
             self.cancel();
         }
+
         let started = BootTimeUs(self.next()?);
         Ok(now_us.saturating_add(started.since_us(now)))
     }

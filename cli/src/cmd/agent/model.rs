@@ -97,12 +97,15 @@ impl Backend for Watched {
         let answers = self.answers.lock();
         let mut found = self.first.clone();
         let mut report = self.report_of(&found);
+
         loop {
             if self.may_check(&report) {
                 report = self.check(&mut found);
             }
+
             // An unchanged report is sent too, because the node forgets it when it restarts.
             let is_reported = node.call(routes::REPORT_MODEL.with(&report)).is_ok();
+
             // This limits the rate of checks, because each answer ends the wait below.
             thread::sleep(PAUSE);
             if is_reported && report.failure.is_none() {

@@ -63,12 +63,14 @@ impl Person {
         let message = readable(payload)?;
         gate.pass()
             .map_err(|why| FailRequest::retryable(why.to_string()))?;
+
         note("");
         note("  Event:");
         show(message);
         let typed = self.take_keyboard();
         note("  Press Enter to confirm the event, or type `no` and a reason:");
         let response = attempt.wait(&typed)?;
+
         let first_word = response
             .trim()
             .split(|letter: char| !letter.is_alphabetic())

@@ -142,6 +142,7 @@ impl Run {
             printed: Printed { stdout, mut stderr },
             dir,
         } = self;
+
         let code = match (
             status.code().map(u8::try_from),
             status.signal().map(u8::try_from),
@@ -168,6 +169,7 @@ impl Run {
                 )));
             }
         };
+
         if let exit_code @ Some(_) = NonZeroU8::new(code) {
             let stdout =
                 String::from_utf8_lossy(&stdout[stdout.len().saturating_sub(STDERR_BYTES_MAX)..])
@@ -178,12 +180,12 @@ impl Run {
                 ..FailRequest::permanent(String::from_utf8_lossy(&stderr))
             });
         }
-        let unfit = |_| {
+
+        *attempt.state() = dir.read_state().map_err(|_| {
             FailRequest::retryable(format!(
                 "the program's state file must be UTF-8 text of at most {STATE_BYTES_MAX} bytes"
             ))
-        };
-        *attempt.state() = dir.read_state().map_err(unfit)?;
+        })?;
         Ok(DoneRequest {
             output: stdout,
             usage: None,
@@ -244,22 +246,21 @@ impl Program {
     /// Returns the absolute path of a program. It keeps symbolic links, on which a Python virtual
     /// environment relies.
     pub(super) fn locate(path: &str) -> Result<PathBuf> {
-        let is_executable =
-            |file: &PathBuf| file.is_file() && access(file.as_path(), Access::EXEC_OK).is_ok();
         let folders = env::var_os("PATH").unwrap_or_else(|| "/bin:/usr/bin".into());
         let found = if path.contains('/') {
-            Some(Path::new(path).to_owned()).filter(is_executable)
+            Some(Path::new(path).to_owned()).filter(|file| is_executable(file))
         } else {
             env::split_paths(&folders)
                 .map(|folder| folder.join(path))
-                .find(is_executable)
+                .find(|file| is_executable(file))
         };
-        let missing = || {
+
+        let found = found.ok_or_else(|| {
             UsageError(format!(
                 "cannot start {path}: it is not an executable file or a command in PATH"
             ))
-        };
-        Ok(std::path::absolute(found.ok_or_else(missing)?)?)
+        })?;
+        Ok(std::path::absolute(found)?)
     }
 
     /// Sets variables for the program, in addition to those that it inherits.
@@ -323,6 +324,7 @@ impl Program {
             }
             command.arg("--").arg(&self.path);
         }
+
         command
             .args(&self.arguments)
             .env_remove(PASSPHRASE_VARIABLE)
@@ -333,11 +335,14 @@ impl Program {
             .env_remove(SOCKET_VARIABLE)
             .env_remove(API_KEY_VARIABLE);
         command.env_remove(CONTEXT_VARIABLE);
+
+        // A token could be in a variable of any name.
         for (name, _) in
             env::vars_os().filter(|(_, value)| contains_token(&value.to_string_lossy()))
         {
             command.env_remove(name);
         }
+
         die_with_parent(command.envs(&self.environment));
         command
     }
@@ -366,6 +371,7 @@ impl Program {
             // T.
             Self::locate(&self.path).map_err(|error| FailRequest::retryable(error.to_string()))?;
         }
+
         let dir = RunDir::create(&attempt.state());
         let dir = dir.map_err(|error| {
             FailRequest::retryable(format!(
@@ -382,6 +388,7 @@ impl Program {
         } else {
             None
         };
+
         let mut command = self.command_with(gated_input.as_deref());
         match purpose {
             Purpose::Call(key) => command
@@ -403,6 +410,7 @@ impl Program {
             })?;
             command.current_dir(&work_dir).env("PWD", &work_dir);
         }
+
         let stdin = match gate {
             Some(gate) => gate.into_stdin(),
             None => Stdio::piped(),
@@ -416,17 +424,23 @@ impl Program {
         })?;
         // The command's copy of the gate would hide the reaper's death.
         drop(command);
+
         let ends = watch(&mut child, purpose, input.to_vec(), attempt.clone());
         let printed = collect(&mut child, &ends, attempt);
         let status = stop(&mut child).map_err(|error| {
             FailRequest::retryable(format!("cannot wait for the program: {error}"))
         })?;
+
         Ok(Run {
             status,
             printed: printed.map_err(|failure| with_last_stderr_line(failure, &ends))?,
             dir,
         })
     }
+}
+
+fn is_executable(file: &Path) -> bool {
+    file.is_file() && access(file, Access::EXEC_OK).is_ok()
 }
 
 /// Spawns one thread per pipe. A single thread could deadlock by waiting on one pipe while the
@@ -439,9 +453,11 @@ fn watch(child: &mut Child, purpose: Purpose, input: Vec<u8>, attempt: Attempt) 
     let pid = Pid::from_child(child);
     let tell_stdout = sender.clone();
     let tell_stderr = sender.clone();
+
     if let Some(mut stdin) = child.stdin.take() {
         thread::spawn(move || stdin.write_all(&input));
     }
+
     let logger = attempt.clone();
     thread::spawn(move || {
         let mut bytes = Vec::new();
@@ -455,6 +471,7 @@ fn watch(child: &mut Child, purpose: Purpose, input: Vec<u8>, attempt: Attempt) 
         tell_stdout.send(Ended::Stdout(read))
     });
     thread::spawn(move || tell_stderr.send(Ended::Stderr(copy_to_log(stderr, &attempt))));
+
     thread::spawn(move || {
         // Do not reap the child yet, so that its process group ID cannot be reused.
         let _ = waitid(

@@ -66,9 +66,11 @@ pub(super) fn run(path: &str, arguments: &[String], gated_input: Option<&Path>) 
             note(format_args!("cannot start {path}: {error}"));
             None
         });
+
     if let Some(code) = status.and_then(WaitStatus::exit_status) {
         process::exit(code);
     }
+
     // This process handles or ignores some signals. `exec` restores their default actions without
     // unsafe code.
     let signal = status
@@ -102,6 +104,7 @@ async fn supervise(
     .map(unix::signal);
     let exits = unix::signal(SignalKind::child())?;
     become_subreaper()?;
+
     // Until SIGTERM has a handler, it kills this process, and with it a child that waits for T.
     let launched = gated_input
         .map(|input| launch(path, arguments, input))
@@ -115,6 +118,7 @@ async fn supervise(
         die_with_parent(command.args(arguments));
         Pid::from_child(&command.spawn()?)
     };
+
     let mut reaper = Reaper {
         program,
         status: None,
@@ -129,10 +133,12 @@ async fn supervise(
             _ = reaper.exits.recv() => {}
         }
     };
+
     // A suspended process handles SIGTERM only after SIGCONT.
     reaper
         .signal_and_wait(&[Signal::TERM, Signal::CONT], grace)
         .await?;
+
     // A process can fork between the scan and the signal, so repeat until none is left.
     for _ in 0..KILL_ROUNDS_MAX {
         if reaper.signal_and_wait(&[Signal::KILL], KILL_ROUND).await? {

@@ -66,6 +66,7 @@ impl<'a> Resident<'a> {
             let ControlFlow::Continue(hung) = watched else {
                 return Ok(());
             };
+
             let reason = if hung {
                 "it stopped polling for work".to_owned()
             } else {
@@ -92,6 +93,7 @@ impl<'a> Resident<'a> {
         if self.declared.on_event {
             command.env("MESH30K_ON_EVENT", "1");
         }
+
         let (mut output, writer) =
             io::pipe().context("cannot create a pipe for the program's output")?;
         command.stdout(writer.try_clone()?).stderr(writer);
@@ -105,6 +107,7 @@ impl<'a> Resident<'a> {
                 let _ = stderr.write_all(&bytes[..count]);
             }
         });
+
         command
             .spawn()
             .with_context(|| format!("cannot start {}", self.program.path))

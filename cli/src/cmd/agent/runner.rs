@@ -85,6 +85,7 @@ pub(super) fn run(
     let client = session.client()?;
     let owner = patient_owner(session, definition)?;
     let kind = owner.status()?.kind;
+
     let found = definition.find_model()?;
     let mut declared = definition.declaration(name, kind, found.as_ref())?;
     declared.fingerprint = definition.program()?.and_then(|program| {
@@ -94,14 +95,17 @@ pub(super) fn run(
             .inspect_err(|error| note(format_args!("The agent has no fingerprint: {error:#}")))
             .ok()
     });
+
     let tools = start_tools(name, definition, &owner)?;
     declared.tools = tools.as_deref().map(ToolServer::tools).unwrap_or_default();
     let (backend, actor) = backend(definition, found, tools.clone(), &parent)?;
     let resident = definition.program()?.filter(|_| definition.resident);
+
     // Only the first stop reason is kept.
     let (end, ends) = sync_channel(1);
     let attached = owner.call(routes::ATTACH_AGENT.with(&declared))?;
     crate::signal::on_signal(end.clone(), End::Stopped)?;
+
     let server = Arc::new(Server {
         client: client.with_token(&attached.token),
         backend,
@@ -119,6 +123,7 @@ pub(super) fn run(
         )?),
         _ => None,
     };
+
     follow_parent(
         session,
         &owner,
@@ -127,6 +132,8 @@ pub(super) fn run(
         parent,
         (Arc::clone(&server), end.clone()),
     );
+
+    // Serve on worker threads, until the first reason to stop arrives.
     let (why, is_detached) = thread::scope(|scope| {
         if let Some(tools) = &tools {
             scope.spawn(|| tools.supervise(&server.is_stopping));
@@ -160,15 +167,17 @@ pub(super) fn run(
                 });
             }
         }
+
         let why = ends.recv().unwrap_or(End::Stopped);
         server.is_stopping.store(true, Ordering::Relaxed);
         if let Some(subscriber) = &subscriber {
             subscriber.stop();
         }
-        let detach = || server.client.call(routes::WORK_DETACH).is_ok();
-        let is_detached = matches!(why, End::Detached) || detach();
+        let is_detached =
+            matches!(why, End::Detached) || server.client.call(routes::WORK_DETACH).is_ok();
         (why, is_detached)
     });
+
     // Print only after the child processes have exited. Writing to a closed stdout terminates this
     // process, which would skip their cleanup.
     if is_detached {
@@ -237,6 +246,7 @@ fn backend(
         announce(found.summary());
         return Ok((Arc::new(Watched::new(found, definition.context)), None));
     }
+
     if let Some(mut program) = definition.program()? {
         if definition.has_concurrent_runs() {
             let home = std::env::current_dir().context("cannot read the working directory")?;
@@ -245,6 +255,7 @@ fn backend(
         let actor = Actor::Program(program.clone());
         return Ok((Arc::new(program), Some(actor)));
     }
+
     let person = Arc::new(match parent {
         Parent::User { .. } => Person::at_terminal(),
         Parent::Node => Person::without_terminal(),

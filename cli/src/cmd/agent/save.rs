@@ -40,6 +40,7 @@ pub(super) fn run(
     if let Some(found) = definition.find_model()? {
         announce(found.summary());
     }
+
     let example = definition.example_call(name);
     let session = session.clone();
     let definition = definition.clone();
@@ -52,6 +53,7 @@ pub(super) fn run(
             wait_until_attached(owner, name, revision)?,
         ))
     })?;
+
     let mut out = Output::new(&row);
     out.line(format!(
         "{name} is {state} and starts with the node. It is saved in {}.",
@@ -89,12 +91,15 @@ fn install<T: Send + 'static>(
             )));
         }
     }
+
     let file = definition_file(&data_dir, name);
     let previous = read_if_present(&file)?;
     let revision = Hash::of(text.as_bytes());
     let client = owner.clone();
-    let write = || Ok(private_file::replace(&file, text.as_bytes())?);
-    let confirmed = unless_interrupted(write, move || confirm(&client, revision));
+    let confirmed = unless_interrupted(
+        || Ok(private_file::replace(&file, text.as_bytes())?),
+        move || confirm(&client, revision),
+    );
     let confirmed = confirmed.inspect_err(|_| undo(owner, name, &file, previous.as_deref()))?;
     Ok((file, confirmed))
 }
@@ -163,8 +168,10 @@ fn wait_until_attached(owner: &ApiClient, name: AgentName, revision: Hash) -> Re
                 return Ok(row);
             }
         }
+
         thread::sleep(POLL_INTERVAL);
     }
+
     bail!(
         "the node did not start {name} within {} s; see `mesh30k status`",
         REGISTER_TIMEOUT.as_secs()

@@ -88,14 +88,19 @@ impl Server {
         let begun_us = monotonic_us();
         let prints_result = self.prints_results.load(Ordering::Relaxed);
         attempt.state().clone_from(&call.state);
+
         let answer = thread::scope(|scope| {
+            // Dropping `_working` ends the heartbeats, on every way out of this scope.
             let (_working, ended) = sync_channel(0);
             scope.spawn(move || self.renew(client, call, attempt, &ended));
+
             let done = if call.has_barrier {
                 self.answer_gated(client, call, attempt)?
             } else {
                 self.backend.answer(&call.offer, attempt)?
             };
+
+            // Save the state before the result is delivered.
             let state = std::mem::take(&mut *attempt.state());
             if state != call.state {
                 let kept = client.call(
@@ -109,6 +114,7 @@ impl Server {
             }
             Ok(done)
         });
+
         let took = millis(monotonic_us().saturating_sub(begun_us));
         let said = match (deliver(client, call, &answer), answer) {
             (Err(ClientError::Refused(problem)), Err(_)) if problem.status == 409 => {
@@ -127,6 +133,7 @@ impl Server {
                 format!("done in {took}, but the node did not accept the result: {error}")
             }
         };
+
         if prints_result {
             note(format_args!("  {}  {said}", call.offer.key.short()));
         }
@@ -142,6 +149,7 @@ impl Server {
             let work = scope.spawn(|| self.backend.answer_gated(&call.offer, attempt, gate));
             let is_waiting = || !attempt.is_over() && !work.is_finished();
             let start = attempt.release(&control, || await_window(client, call, is_waiting));
+
             if let Ok(started_us) = start {
                 let report = routes::WORK_STARTED
                     .at(&call.lease)
@@ -150,6 +158,7 @@ impl Server {
                     attempt.log(format!("cannot report the start: {error}\n").as_bytes());
                 }
             }
+
             let answer = work
                 .join()
                 .unwrap_or_else(|panic| std::panic::resume_unwind(panic));
@@ -176,6 +185,7 @@ impl Server {
         } else {
             REQUEST_TIMEOUT
         };
+
         let mut renewed = monotonic();
         loop {
             let is_last = ended.recv_timeout(HEARTBEAT_INTERVAL) != Err(RecvTimeoutError::Timeout);
@@ -183,9 +193,11 @@ impl Server {
             if is_last && log.is_empty() {
                 break;
             }
+
             for line in log.lines() {
                 note(format_args!("  | {line}"));
             }
+
             let heartbeat = routes::WORK_HEARTBEAT
                 .at(&call.lease)
                 .with(&HeartbeatRequest { log });
@@ -194,6 +206,7 @@ impl Server {
                 Err(ClientError::Refused(problem)) if problem.status < 500 => break,
                 Err(_) => {}
             }
+
             if is_last
                 || self.is_stopping.load(Ordering::Relaxed)
                 || monotonic().since_ms(renewed) >= call.lease_ms
@@ -201,6 +214,7 @@ impl Server {
                 break;
             }
         }
+
         attempt.end();
     }
 }

@@ -110,15 +110,18 @@ impl Subscriber {
             session: self.session.clone(),
             after: 0,
         };
+
         thread::scope(|scope| {
             while let Some(mut notices) = self.poll(&request) {
                 if let Some(notice) = notices.last() {
                     request.after = notice.seq;
                 }
+
                 // The node removes an agent that was detached during the poll.
                 notices.retain(|notice| notice.agents.contains(&self.agent));
                 // Cancellations come first, because a go that is read after T acts at once.
                 notices.sort_by_key(|notice| matches!(notice.kind, NoticeKind::Go { .. }));
+
                 for notice in notices {
                     let id = notice.event;
                     match self.handle(notice) {
@@ -130,6 +133,7 @@ impl Subscriber {
                     }
                 }
             }
+
             self.stop();
         });
     }
@@ -185,6 +189,7 @@ impl Subscriber {
             .lock()
             .get(&notice.event)
             .is_some_and(|known| known.is_ready);
+
         match (notice.kind, controls) {
             // A restarted node asks again.
             (NoticeKind::Prepare { .. }, Some(_)) if is_ready => {
@@ -237,6 +242,7 @@ impl Subscriber {
         let mut events = self.events.lock();
         let forgotten_before_us = wall_us().saturating_sub(REMEMBER_US);
         events.retain(|_, known| known.controls.is_some() || known.at_us >= forgotten_before_us);
+
         if events.contains_key(&event.id) || self.is_stopping() {
             return Ok(None);
         }
@@ -249,6 +255,7 @@ impl Subscriber {
             let reason = format!("{OPEN_EVENTS_MAX} earlier events have not ended");
             return Err(Step::with_reason(ReportState::Refused, &reason));
         }
+
         let (control, gate) = gate::pair()
             .map_err(|error| Step::failed(&format!("cannot create a socket: {error}")))?;
         let (cue, cues) = sync_channel(1);
@@ -259,6 +266,7 @@ impl Subscriber {
             control,
             cue,
         };
+
         events.insert(
             event.id,
             Known {
@@ -289,6 +297,7 @@ impl Subscriber {
     ) -> Step {
         let attempt = &controls.attempt;
         let (finished, result) = sync_channel(1);
+
         thread::scope(|scope| {
             let controls = &controls;
             scope.spawn(move || {
@@ -296,6 +305,7 @@ impl Subscriber {
                 // An actor that has died before T is reported at once.
                 controls.cancel();
             });
+
             let start = self.await_start(event, controls, &cues);
             let started_us = match &start {
                 Ok(at_us) if self.actor.starts_at_gate() => Some(*at_us),
@@ -310,6 +320,8 @@ impl Subscriber {
                     },
                 );
             }
+
+            // Forward the actor's log until it ends.
             let last = loop {
                 let received = result.recv_timeout(LOG_INTERVAL);
                 self.log(attempt.take_log());
@@ -321,6 +333,7 @@ impl Subscriber {
                     Err(RecvTimeoutError::Timeout) => {}
                 }
             };
+
             match start {
                 Ok(_) => Step {
                     started_us: started_us.or(last.started_us),
@@ -344,6 +357,7 @@ impl Subscriber {
                 .entry(event.id)
                 .and_modify(|known| known.is_ready = true);
             self.report(event.id, Step::new(ReportState::Ready));
+
             let wait_us = event
                 .at_us
                 .saturating_add(REMEMBER_US)
@@ -352,6 +366,7 @@ impl Subscriber {
             has_expired = cue.is_err();
             cue.ok().flatten()
         });
+
         if has_expired {
             Err(NoStart::Late {
                 late_us: wall_us().saturating_sub(event.at_us),
@@ -399,6 +414,7 @@ impl Subscriber {
             session: self.session.clone(),
             reports: vec![report],
         };
+
         let begun = monotonic();
         while let Err(error) = self.client.call(routes::REPORT_EVENTS.with(&request)) {
             if self.is_stopping() {

@@ -75,6 +75,7 @@ impl ToolServer {
     ) -> Result<Self> {
         let connection = Arc::new(Connection::open(&program, &|| false)?);
         let declared = marked(name, connection.list(&|| false)?, &read_only)?;
+
         if let Some(word) = read_only
             .iter()
             .find(|word| !declared.iter().any(|tool| is_named(name, tool, word)))
@@ -85,6 +86,7 @@ impl ToolServer {
                 "--read-only names {word}, but the server's tools are {names}"
             )));
         }
+
         Ok(Self {
             name,
             program,
@@ -123,6 +125,7 @@ impl ToolServer {
         let mut backoff = RestartDelay::default();
         let mut next_try = monotonic();
         let mut has_failed = false;
+
         while !is_over() {
             let connection = Arc::clone(&self.state.lock().connection);
             let is_alive = connection.is_alive();
@@ -139,6 +142,7 @@ impl ToolServer {
             }
             thread::sleep(POLL_INTERVAL);
         }
+
         self.state.lock().connection.stop();
     }
 
@@ -151,6 +155,7 @@ impl ToolServer {
             note("The MCP server has stopped; restarting it.");
             state.connection = Arc::new(Connection::open(&self.program, is_over)?);
         }
+
         let listed = state.connection.list(is_over).inspect_err(|_| {
             // A server that does not answer may hang.
             if !is_over() {
@@ -158,6 +163,7 @@ impl ToolServer {
             }
         });
         let tools = marked(self.name, listed?, &self.read_only)?;
+
         if tools != state.declared {
             let declared = self
                 .owner
@@ -166,6 +172,7 @@ impl ToolServer {
             note("The server's tools have changed; see `mesh30k plan actions`.");
             state.declared.clone_from(&tools);
         }
+
         Ok((Arc::clone(&state.connection), tools))
     }
 
@@ -178,14 +185,17 @@ impl ToolServer {
                 self.name
             );
         }
+
         let form = r#"the input must be JSON such as {"tool": "NAME", "arguments": {}}"#;
         let call: ToolCall = parse_untrusted(&offer.input).context(form)?;
+
         let (connection, tools) = self.refresh(is_over)?;
         let tool = tools.iter().find(|tool| tool.name == call.tool);
         let action = Action::of_tool(
             self.name.as_str(),
             tool.context("the server has no tool of that name")?,
         );
+
         if call
             .version
             .as_ref()
@@ -196,6 +206,7 @@ impl ToolServer {
                 action.name
             );
         }
+
         Ok((connection, call))
     }
 }
@@ -208,6 +219,7 @@ impl Backend for Arc<ToolServer> {
             .map_err(|error| exit(NOT_CALLED, &format!("{error:#}")))?;
         let reply = connection.call(call, Duration::from_millis(attempt.limit().0), &is_over);
         attempt.log(&connection.take_log());
+
         let reason = match reply {
             Ok(Ok(CallToolResponse::Complete(result))) => return answer_of(&result),
             Ok(Err(ServiceError::McpError(error))) if REFUSALS.contains(&error.code) => {
@@ -224,6 +236,7 @@ impl Backend for Arc<ToolServer> {
             Ok(Err(error)) => error.to_string(),
             Err(error) => error.to_string(),
         };
+
         // The tool may still be working, and must not overlap with the next call.
         connection.stop();
         Err(unknown(&reason))
@@ -266,9 +279,11 @@ fn answer_of(result: &CallToolResult) -> Answer {
         Some(structured) if texts.is_empty() => structured.to_string(),
         _ => texts.join("\n"),
     };
+
     if result.is_error == Some(true) {
         return Err(exit(TOOL_FAILED, &text));
     }
+
     // An exit code would let `retries` repeat a call that has succeeded.
     if text.len() > OUTPUT_BYTES_MAX {
         let bytes = text.len();
@@ -277,6 +292,7 @@ fn answer_of(result: &CallToolResult) -> Answer {
         );
         return Err(FailRequest::permanent(reason));
     }
+
     for (mime_type, base64) in result.content.iter().filter_map(image_of) {
         append_image(&mut text, mime_type, base64);
     }

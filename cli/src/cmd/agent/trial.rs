@@ -83,10 +83,12 @@ pub(super) fn introduce(
     if definition.person {
         announce("  answers  questions also appear in `mesh30k dashboard`".to_owned());
     }
+
     if definition.mcp {
         // Plans find the tools of their own node without the registry.
         return show_actions(owner, row).map(|()| Readiness::Ready);
     }
+
     let readiness = wait_listed(owner, row)?;
     let Some(input) = input else {
         return Ok(readiness);
@@ -104,6 +106,7 @@ fn show_actions(owner: &ApiClient, row: &AttachedRow) -> Result<()> {
             .as_ref()
             .is_some_and(|tool| tool.agent == row.name.as_str())
     });
+
     for Action {
         name,
         parameters,
@@ -124,6 +127,7 @@ fn show_actions(owner: &ApiClient, row: &AttachedRow) -> Result<()> {
             Vec::from_iter(names).join(", ")
         ));
     }
+
     if let missing @ 1.. = row.tools.saturating_sub(actions.len()) {
         note(format_args!(
             "{missing} tools are left out, because their actions would have the names of other \
@@ -156,6 +160,7 @@ fn is_listed(client: &ApiClient, row: &AttachedRow) -> Result<bool> {
     let Some(cluster) = placed.first().map(|placed| placed.cluster) else {
         return Ok(false);
     };
+
     let wanted = if row.on_event {
         Capabilities::ACTUATE
     } else {
@@ -167,6 +172,7 @@ fn is_listed(client: &ApiClient, row: &AttachedRow) -> Result<bool> {
         n: Some(FOUND_MAX),
         ..FindParams::default()
     };
+
     Ok(client
         .call(routes::FIND_AGENTS.query(&order))?
         .iter()
@@ -176,12 +182,14 @@ fn is_listed(client: &ApiClient, row: &AttachedRow) -> Result<bool> {
 /// Runs one trial task, free of charge. The node discards any state that it saves.
 fn run(owner: &ApiClient, row: &AttachedRow, input: &str) -> Result<()> {
     announce(format!("  trial    {}", shown(input)));
+
     let request = TrialRequest {
         input: input.as_bytes().to_vec(),
     };
     let answer = owner
         .call(routes::TRY_AGENT.at(&row.name).with(&request))
         .context(FAILED)?;
+
     let output = match std::str::from_utf8(&answer.output) {
         Ok("") => "(empty)".to_owned(),
         Ok(text) => shown(text),

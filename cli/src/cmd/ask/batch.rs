@@ -170,6 +170,7 @@ impl Answers<'_> {
                 Some(_) => json!({ "error": error.to_string() }),
             },
         };
+
         self.rows[row].result = Some(json);
         Ok(())
     }

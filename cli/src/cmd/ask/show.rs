@@ -111,6 +111,7 @@ impl<'a> Printer<'a> {
 /// Returns what follows the text of an answer, which the [`Printer`] has printed.
 pub(super) fn answer(session: &Session, model: &str, answer: &ChatAnswer) -> Output {
     let mut out = Output::new(&to_json(session, model, answer));
+
     let council = answer.sources.as_ref().filter(|it| it.calls.len() > 1);
     if let Some(sources) = council {
         out.hint("");
@@ -130,6 +131,7 @@ pub(super) fn answer(session: &Session, model: &str, answer: &ChatAnswer) -> Out
         }
         out.hint(verdict(sources));
     }
+
     match (council, answer.bill) {
         (Some(sources), Some(bill)) => out.hint(format_args!(
             "In all: {}, {}.",
@@ -146,6 +148,7 @@ pub(super) fn answer(session: &Session, model: &str, answer: &ChatAnswer) -> Out
         }
         (_, None) => {}
     }
+
     if let Some(sources) = &answer.sources {
         if let Some(CheckedOutcome { set, record }) = sources.in_check {
             out.hint(format_args!(
@@ -159,6 +162,7 @@ pub(super) fn answer(session: &Session, model: &str, answer: &ChatAnswer) -> Out
             out.note(format_args!("Warning: {warning}."));
         }
     }
+
     if answer.text.trim().is_empty() && answer.tool_calls.is_empty() {
         out.fail(anyhow!("the model gave no answer"));
     }
@@ -170,6 +174,7 @@ pub(super) fn answer(session: &Session, model: &str, answer: &ChatAnswer) -> Out
             "the models are tied; run `mesh30k model check` to find the strongest, or name it last in --model council:A,B,C"
         ));
     }
+
     out
 }
 
@@ -258,6 +263,7 @@ fn row(session: &Session, call: &Source) -> Vec<String> {
         Duty::Escalation => "strongest".to_owned(),
         Duty::Merge => "merger".to_owned(),
     };
+
     vec![
         call.model.clone(),
         or_dash(call.bill.map(|bill| session.node_label(bill.host))),
@@ -285,6 +291,7 @@ fn verdict(sources: &Sources) -> String {
         }
         Outcome::Tied | Outcome::Failed => "There is no winner.".to_owned(),
     };
+
     let votes: Vec<String> = sources
         .votes
         .iter()

@@ -1,9 +1,8 @@
 //! Prints conversations and transcripts.
 
 use anyhow::Result;
-use mesh30k_api::conversations::{
-    Change, ConversationMember, ConversationRow, Handover, Partner, TranscriptEntry,
-};
+use mesh30k_api::conversations::{Change, ConversationRow, Handover, Partner, TranscriptEntry};
+use mesh30k_ledger::types::TimeMs;
 use mesh30k_terminal::count;
 use serde_json::Value;
 
@@ -17,33 +16,36 @@ pub(super) fn list(session: &Session, rows: &[ConversationRow]) -> Result<Output
         out.hint("There are no conversations. Start one with `mesh30k chat NAME --model MODEL`.");
         return Ok(out);
     }
+
     let now = session.now()?;
-    let cells = |row: &ConversationRow| {
-        let name = if row.is_of_token {
-            format!("{} (a token's {})", row.id, row.name)
-        } else {
-            row.name.to_string()
-        };
-        if row.damage.is_some() {
-            return [&name, "(damaged)", "-", "-", "-"]
-                .map(str::to_owned)
-                .to_vec();
-        }
-        let with = labels(session, row.members.iter().map(|member| &member.partner));
-        vec![
-            name,
-            with,
-            row.turns.to_string(),
-            row.cost_uftns.to_string(),
-            from_now(now.max(row.updated), row.updated),
-        ]
-    };
     out.table(
         &["conversation", "with", "turns", "cost", "last used"],
         &[2, 3],
-        rows.iter().map(cells).collect(),
+        rows.iter().map(|row| list_row(session, row, now)).collect(),
     );
     Ok(out)
+}
+
+fn list_row(session: &Session, row: &ConversationRow, now: TimeMs) -> Vec<String> {
+    let name = if row.is_of_token {
+        format!("{} (a token's {})", row.id, row.name)
+    } else {
+        row.name.to_string()
+    };
+    if row.damage.is_some() {
+        return [&name, "(damaged)", "-", "-", "-"]
+            .map(str::to_owned)
+            .to_vec();
+    }
+
+    let with = labels(session, row.members.iter().map(|member| &member.partner));
+    vec![
+        name,
+        with,
+        row.turns.to_string(),
+        row.cost_uftns.to_string(),
+        from_now(now.max(row.updated), row.updated),
+    ]
 }
 
 pub(super) fn conversation(session: &Session, row: &ConversationRow) -> Output {
@@ -54,7 +56,8 @@ pub(super) fn conversation(session: &Session, row: &ConversationRow) -> Output {
         count(row.turns as usize, "turn"),
         crate::units::price(row.cost_uftns)
     ));
-    let cells = |member: &ConversationMember| {
+
+    let rows = row.members.iter().map(|member| {
         let counts = [
             member.used_tokens,
             member.context_tokens,
@@ -65,7 +68,7 @@ pub(super) fn conversation(session: &Session, row: &ConversationRow) -> Output {
             .into_iter()
             .chain(counts.map(or_dash))
             .collect()
-    };
+    });
     let headings = [
         "member",
         "tokens used",
@@ -73,11 +76,8 @@ pub(super) fn conversation(session: &Session, row: &ConversationRow) -> Output {
         "turns until full",
         "handovers",
     ];
-    out.table(
-        &headings,
-        &[1, 2, 3, 4],
-        row.members.iter().map(cells).collect(),
-    );
+    out.table(&headings, &[1, 2, 3, 4], rows.collect());
+
     for (fact, number) in row.facts.iter().zip(1..) {
         out.line(format!("pinned fact {number}: {fact}"));
     }

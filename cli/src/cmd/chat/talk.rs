@@ -43,6 +43,7 @@ impl Talk<'_> {
             self.turn(&text)?;
             return Ok(Output::empty());
         }
+
         if !io::stdin().is_terminal() {
             let mut text = String::new();
             let bytes = io::stdin()
@@ -57,6 +58,7 @@ impl Talk<'_> {
             self.turn(text.trim_end())?;
             return Ok(Output::empty());
         }
+
         let with = show::labels(
             self.session,
             row.members.iter().map(|member| &member.partner),
@@ -65,6 +67,7 @@ impl Talk<'_> {
             "Conversation {} with {with}, {} turns so far. Press Ctrl-D to leave.",
             row.name, row.turns
         ));
+
         loop {
             let mut text = String::new();
             mesh30k_terminal::prompt("> ");
@@ -85,10 +88,12 @@ impl Talk<'_> {
                 "the message is empty; pass it on stdin or with --text".into()
             ));
         }
+
         let request = TurnRequest {
             messages: vec![json!({ "role": "user", "content": text })],
             max_tokens: self.max_tokens,
         };
+
         let mut printer = Printer::default();
         let mut failures = Vec::new();
         let mut first_code = None;
@@ -102,6 +107,7 @@ impl Talk<'_> {
                 };
                 failures.push(prefix + &failure.reason);
             }
+
             let mut out = match event {
                 TurnEvent::Delta { .. } => Output::empty(),
                 _ => Output::new(&json!(event)),
@@ -111,9 +117,11 @@ impl Talk<'_> {
                 emitted = emit(out);
             }
         });
+
         let mut out = Output::empty();
         printer.end_line(&mut out);
         emit(out)?;
+
         emitted?;
         outcome?;
         if let Some(code) = first_code {
@@ -137,9 +145,13 @@ impl Printer {
             TurnEvent::Failed(failure) => failure.member,
             TurnEvent::Done => return,
         };
+
         if let Some(waiting) = self.waiting.get_mut(member) {
             waiting.push_back(event);
         }
+
+        // Members answer concurrently, but are printed one after the other. Later ones wait in
+        // their queues.
         while let Some(event) = self
             .waiting
             .get_mut(self.current)
@@ -154,6 +166,7 @@ impl Printer {
         if self.partners.len() > 1 && !std::mem::replace(&mut self.has_heading, true) {
             out.line(format!("[{speaker}]"));
         }
+
         match event {
             TurnEvent::Handover(handover) => out.hint(show::handover(&speaker, &handover)),
             TurnEvent::Delta { delta, .. } => {
@@ -176,6 +189,7 @@ impl Printer {
                         out.hint(format_args!("An output check flagged this answer: {flag}"));
                     }
                 }
+
                 self.current += 1;
                 self.has_heading = false;
             }

@@ -24,6 +24,7 @@ pub(super) fn open(url: &str) -> Result<()> {
     if !has_desktop || !std::io::stdout().is_terminal() {
         return Ok(());
     }
+
     let [data, home] = ["XDG_DATA_HOME", "HOME"].map(|name| env::var(name).ok());
     let path = data_home(data.as_deref(), home.as_deref())?.join("login.html");
     let url = url.replace('&', "&amp;").replace('"', "&quot;");
@@ -31,6 +32,7 @@ pub(super) fn open(url: &str) -> Result<()> {
         &path,
         format!("<!doctype html><meta http-equiv=refresh content=\"0;url={url}\">\n").as_bytes(),
     )?;
+
     let mut opener = Command::new(if IS_MACOS { "open" } else { "xdg-open" });
     opener
         .arg(path)

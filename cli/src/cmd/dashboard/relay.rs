@@ -35,16 +35,19 @@ pub(super) async fn forward(
     } else {
         "application/json"
     };
+
     let mut node = BufReader::new(TcpStream::connect(authority).await?);
     node.get_ref().set_nodelay(true)?;
     mesh30k_client::check_token_recipient(node.get_ref().peer_addr()?, token)?;
     send(&mut node, authority, token, request).await?;
+
     let (status, length) = timeout(ANSWER_TIMEOUT, read_head(&mut node)).await??;
     let chunks = stream::unfold(node, |mut node| async move {
         let mut chunk = Vec::with_capacity(CHUNK_BYTES);
         let read = node.read_buf(&mut chunk).await.ok()?;
         (read > 0).then_some((io::Result::Ok(chunk), node))
     });
+
     // Never forward the node's headers. A malicious node could set a content type that makes the
     // browser run the response as a script. That script could steal the signing token (cross-site
     // scripting).
@@ -71,6 +74,7 @@ async fn send(
         .get(header::CONTENT_TYPE)
         .and_then(|kind| kind.to_str().ok())
         .unwrap_or_default();
+
     // In HTTP/1.0 the response body follows the headers without chunked encoding.
     let head = format!(
         "{} {path} HTTP/1.0\r\nHost: {authority}\r\nAuthorization: Bearer {token}\r\nContent-Type: \
@@ -79,6 +83,7 @@ async fn send(
         body.size_hint().lower()
     );
     node.write_all(head.as_bytes()).await?;
+
     let mut chunks = body.into_data_stream();
     while let Some(chunk) = chunks.next().await {
         let chunk = chunk.map_err(io::Error::other)?;

@@ -62,13 +62,16 @@ impl Server {
                 client.base()
             ))
         })?;
-        let signer = |(name, wallet)| Signer {
-            name,
-            wallet,
-            open_files: Some(open_files.clone()),
-        };
-        let signers: Vec<Signer> = wallets.into_iter().map(signer).collect();
-        let describe = |signer: &Signer| {
+
+        let signers: Vec<Signer> = wallets
+            .into_iter()
+            .map(|(name, wallet)| Signer {
+                name,
+                wallet,
+                open_files: Some(open_files.clone()),
+            })
+            .collect();
+        let keys = signers.iter().map(|signer| {
             let name = signer.name.clone();
             let account = signer.wallet.account();
             Ok(SignerKey {
@@ -76,13 +79,15 @@ impl Server {
                 account,
                 is_operator: signer.is_operator()?,
             })
-        };
-        let keys = signers.iter().map(describe).collect::<Result<_>>()?;
+        });
+        let keys = keys.collect::<Result<_>>()?;
+
         let mut token = [0; TOKEN_BYTES];
         getrandom::fill(&mut token).map_err(|error| {
             anyhow!("cannot get random bytes from the operating system: {error}")
         })?;
         let token = hex::encode(token);
+
         let dashboard = DashboardState {
             node: format!("{host}:{port}"),
             node_token: client.token()?,
@@ -168,6 +173,7 @@ async fn order(State(dashboard): Shared, body: Body, step: Step) -> Response {
             &format!("the request body exceeds {BODY_BYTES_MAX} bytes"),
         );
     };
+
     let handled = tokio::task::spawn_blocking(move || {
         let CommandRequest { key, order } =
             serde_json::from_slice(&body).context("invalid command")?;
@@ -176,6 +182,7 @@ async fn order(State(dashboard): Shared, body: Body, step: Step) -> Response {
             signer.with_context(|| format!("key {key} is not unlocked in this dashboard"))?;
         anyhow::Ok(signer.handle(order, step)?)
     });
+
     match handled.await.unwrap_or_else(|error| Err(error.into())) {
         Ok(outcome) => Json(outcome).into_response(),
         Err(error) => problem(StatusCode::UNPROCESSABLE_ENTITY, &sentence(&error)),
@@ -196,6 +203,7 @@ async fn forward(State(dashboard): Shared, request: Request) -> Response {
             "send the request with a Content-Length header",
         );
     }
+
     relay::forward(&dashboard.node, &dashboard.node_token, request)
         .await
         .unwrap_or_else(|_| {

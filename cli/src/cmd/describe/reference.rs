@@ -45,6 +45,7 @@ fn command(command: &Command) -> String {
         .map(ToString::to_string)
         .unwrap_or_default();
     let usage = command.clone().render_usage().to_string();
+
     let mut text = format!(
         "{} {name}\n\n{}\n\n```text\n{usage}\n",
         "#".repeat(depth.max(1) + 1),
@@ -54,13 +55,12 @@ fn command(command: &Command) -> String {
         text += &format!("\n{examples}\n");
     }
     text += "```\n\n";
-    let is_listed = |arg: &&Arg| {
+
+    let listed = command.get_arguments().filter(|arg| {
         !arg.is_hide_set() && arg.get_id() != "help" && (depth == 0 || !arg.is_global_set())
-    };
-    text += &table(
-        ["argument", "description"],
-        command.get_arguments().filter(is_listed).map(argument),
-    );
+    });
+    text += &table(["argument", "description"], listed.map(argument));
+
     text.extend(
         command
             .get_subcommands()
@@ -95,6 +95,7 @@ fn argument(arg: &Arg) -> [String; 2] {
             .unwrap_or_default()
             .to_string_lossy()
             .into_owned();
+
         for (label, value) in [
             ("one of", choices.join("`, `")),
             ("default", defaults.join(",")),
@@ -105,11 +106,12 @@ fn argument(arg: &Arg) -> [String; 2] {
             }
         }
     }
+
     [format!("`{arg}`"), escape(&help)]
 }
 
 fn parameters() -> String {
-    let row = |parameter: &Parameter| {
+    let rows = Parameter::ALL.iter().map(|parameter| {
         let name = parameter.name();
         let default = parameter.default_value();
         let (min, max) = parameter.bounds();
@@ -123,16 +125,14 @@ fn parameters() -> String {
             track,
             description,
         ]
-    };
+    });
+
     format!(
         "The genesis lists all of these parameters, and only a vote changes them. The defaults \
          below apply only when a genesis is created. Run `mesh30k gov info parameters` for the \
          values on your network.\n\n\
          {}",
-        table(
-            ["name", "default", "range", "track", "description"],
-            Parameter::ALL.iter().map(row)
-        )
+        table(["name", "default", "range", "track", "description"], rows)
     )
 }
 
@@ -147,12 +147,11 @@ fn errors() -> String {
             escape(problem.meaning),
         ]
     });
-    let exit_code = |code| (ExitCode::of_failure(code) as u8).to_string();
     let failures = FailureCode::ALL.iter().map(|code| {
         [
             format!("`{}`", code.name()),
             code.retry().to_string(),
-            exit_code(*code),
+            (ExitCode::of_failure(*code) as u8).to_string(),
             escape(code.meaning()),
         ]
     });
@@ -163,6 +162,7 @@ fn errors() -> String {
             escape(error.description),
         ]
     });
+
     format!(
         "Match on the codes below. Error messages may change in any release.\n\n\
          ## Exit codes\n\n\

@@ -46,6 +46,7 @@ impl Topic {
             voter.is_none() || self == Self::Vote,
             UsageError("--account applies only to the topic `vote`".into())
         );
+
         let why = match (self, subject) {
             (Self::NotReady, None) => session.client()?.call(routes::WHY_NOT_READY)?,
             (Self::NoWork, agent) => {
@@ -111,6 +112,7 @@ fn lines(why: &Diagnosis, columns: usize) -> Vec<Line> {
         lines.extend(head.paragraph(tone, &finding.description(), columns));
         lines.extend(screen::remedy_lines(finding, columns));
     }
+
     lines.extend(screen::label(Tone::Dim, "source").paragraph(Tone::Dim, &why.source, columns));
     lines
 }

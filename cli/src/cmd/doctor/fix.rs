@@ -56,6 +56,7 @@ impl Repair {
             scope: self.target,
             nonce,
         })?))?;
+
         // The node suggests which circuit breakers to close, but is not trusted. Sign commands only
         // for breakers within the requested scope.
         for scope in std::mem::take(&mut report.closable)
@@ -81,6 +82,8 @@ impl Repair {
                     error.to_string(),
                 ),
             };
+
+            // The outcome replaces the step that the node had planned.
             report.steps.retain(|planned| {
                 (planned.action, &planned.subject) != (step.action, &step.subject)
             });
@@ -114,10 +117,12 @@ impl Repair {
                     );
                 }
             }
+
             for step in others {
                 row(out, step);
             }
         }
+
         out.line("");
         out.line(format!(
             "{}: {report}.{}",

@@ -37,6 +37,7 @@ pub(super) fn store(session: &Session, path: &Path, to: &[Recipient]) -> Result<
     let source = status
         .node
         .context("the node is not registered yet; see `mesh30k doctor not-ready`")?;
+
     let hash = path
         .to_str()
         .filter(|text| text.len() >= 4 && text.bytes().all(|digit| digit.is_ascii_hexdigit()));
@@ -47,9 +48,11 @@ pub(super) fn store(session: &Session, path: &Path, to: &[Recipient]) -> Result<
             return Err(error).with_context(|| format!("cannot read {}", path.display()));
         }
     };
+
     let bytes = check_size(&files)?;
     let tree = owner.put_blob_bytes(&files.to_bytes())?;
     pin(&owner, tree.hash, &format!("{}{ATTEMPTS}", series_for(to)))?;
+
     let short = tree.hash.short();
     note(format_args!(
         "context {short} has {}; to return to it later, use --file {short}",
@@ -73,6 +76,7 @@ pub(super) fn keep(session: &Session, context: &ContextRef, to: &[Recipient]) ->
 
 fn upload(owner: &ApiClient, path: &Path) -> Result<Tree> {
     let local = list(path)?;
+
     // The limits depend only on sizes, so check them before anything is hashed or uploaded.
     let sized = local.iter().map(|(name, entry)| {
         let LocalEntry::File(file) = entry else {
@@ -90,6 +94,7 @@ fn upload(owner: &ApiClient, path: &Path) -> Result<Tree> {
         ))
     });
     check_size(&Tree::new(sized.collect::<Result<_>>()?)?)?;
+
     Ok(Tree::new(owner.put_blob_files(&local)?)?)
 }
 
@@ -108,11 +113,13 @@ fn list(path: &Path) -> Result<LocalTree> {
                 }
                 is_visible
             })?;
+
         if let Some(first) = hidden.first() {
             note(format_args!("skipping hidden files, such as {first:?}"));
         }
         return Ok(entries);
     }
+
     let name = match path.file_name().and_then(|name| name.to_str()) {
         Some(name) if path.is_file() => name,
         _ => bail!(
@@ -162,12 +169,14 @@ fn pin(owner: &ApiClient, hash: Hash, series: &str) -> Result<()> {
         "these files are pinned for another purpose; run `mesh30k node blob unpin {}` first",
         hash.short()
     );
+
     let was_used = existing
         .as_ref()
         .is_some_and(|pin| !series_of(&pin.name).ends_with(ATTEMPTS));
     if was_used && series.ends_with(ATTEMPTS) {
         return Ok(());
     }
+
     let pins = owner
         .blobs(false)?
         .blobs
@@ -176,6 +185,7 @@ fn pin(owner: &ApiClient, hash: Hash, series: &str) -> Result<()> {
     let older: BTreeSet<_> = pins
         .filter(|(name, other)| series_of(name) == series && *other != hash)
         .collect();
+
     // The new name must sort last even if a clock was wrong.
     let newest_ms = older
         .last()
@@ -190,6 +200,7 @@ fn pin(owner: &ApiClient, hash: Hash, series: &str) -> Result<()> {
             ..existing.unwrap_or_default()
         },
     )?;
+
     for (_, oldest) in older.iter().rev().skip(PINNED_MAX - 1) {
         owner.unpin_blob(&oldest.to_string())?;
     }

@@ -25,6 +25,7 @@ pub(super) fn run(session: &Session, order: &EventRequest) -> Result<Output> {
             count(plan.programs as usize, "program")
         ));
     }
+
     if plan.curve.is_empty() {
         return Ok(out);
     }
@@ -41,6 +42,7 @@ pub(super) fn run(session: &Session, order: &EventRequest) -> Result<Output> {
 fn draw(plan: &PlanAnswer) -> Vec<String> {
     let lead_ms =
         u32::try_from(plan.at_us.saturating_sub(plan.now_us).max(0) / 1_000).unwrap_or(u32::MAX);
+
     let mut points: Vec<CurvePoint> = plan
         .curve
         .iter()
@@ -53,7 +55,8 @@ fn draw(plan: &PlanAnswer) -> Vec<String> {
         hit_ppm: plan.predicted_hit_ppm,
     });
     points.sort_by_key(|point| point.lead_ms);
-    let row = |point: &CurvePoint| {
+
+    let rows = points.iter().map(|point| {
         let lead = grouped(point.lead_ms.into());
         let share = percent(point.hit_ppm);
         let bar = bar(point.hit_ppm.into(), ALL_AGENTS_PPM.into(), BAR_COLUMNS);
@@ -63,8 +66,8 @@ fn draw(plan: &PlanAnswer) -> Vec<String> {
             ""
         };
         format!("{lead:>7} ms {share:>8}  {bar}{mark}")
-    };
-    points.iter().map(row).collect()
+    });
+    rows.collect()
 }
 
 pub(super) fn share_ppm(text: &str) -> Result<u32, &'static str> {

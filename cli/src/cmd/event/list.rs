@@ -19,7 +19,8 @@ pub(super) fn run(session: &Session) -> Result<Output> {
     let events = fetch(&session.client()?)?;
     let mut out = Output::new(&events);
     let now = session.now()?;
-    let row = |event: &EventReport| {
+
+    let rows = events.iter().map(|event| {
         let at = TimeMs(u64::try_from(event.at_us / 1_000).unwrap_or_default());
         let counts = [event.acted, event.on_time, event.failed];
         let [started, within, failed] =
@@ -31,6 +32,7 @@ pub(super) fn run(session: &Session) -> Result<Output> {
             event.state.as_str()
         };
         let agents = event.selected.to_string();
+
         vec![
             event.event.to_string(),
             from_now(now, at),
@@ -40,8 +42,8 @@ pub(super) fn run(session: &Session) -> Result<Output> {
             within,
             failed,
         ]
-    };
-    let rows = events.iter().map(row).collect();
+    });
+
     out.table(
         &[
             "event",
@@ -53,7 +55,7 @@ pub(super) fn run(session: &Session) -> Result<Output> {
             "then failed",
         ],
         &[3, 4, 5, 6],
-        rows,
+        rows.collect(),
     );
     Ok(out)
 }

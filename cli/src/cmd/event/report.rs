@@ -51,6 +51,7 @@ pub(super) fn output(
     } else {
         Some(Vec::new())
     };
+
     // The harness observes only emulated agents.
     let truth = if report.emulated > 0 {
         events::truth(testnet_nodes, report.event)?
@@ -60,6 +61,7 @@ pub(super) fn output(
     let true_errors_us = truth
         .as_ref()
         .map(|rows| rows.iter().map(|row| row.error_us).collect());
+
     let agreement = (!report.is_action).then(|| Agreement::of(&report.answers, report.selected));
     let agents = rows.as_deref();
     let mut out = Output::new(&EventJson {
@@ -69,6 +71,7 @@ pub(super) fn output(
         agreement: agreement.as_ref(),
         true_errors_us,
     });
+
     match &agreement {
         Some(agreement) => write_answers(&mut out, report, agreement),
         None => write_action(&mut out, report, agents),
@@ -79,6 +82,7 @@ pub(super) fn output(
     {
         write_truth(&mut out, report, &rows);
     }
+
     if report.state == "cancelled" && report.no_answer > 0 {
         out.hint(
             "Not all hosts have confirmed the cancellation. An agent that it does not reach may \
@@ -103,6 +107,7 @@ pub(super) fn output(
             report.event
         ));
     }
+
     Ok(out)
 }
 
@@ -138,6 +143,7 @@ pub(super) fn write_action(out: &mut Output, report: &EventReport, rows: Option<
         "event {event}: {state}{corrected}, T = {}",
         MeshTimeUs(report.at_us)
     ));
+
     let emulated = if report.emulated > 0 {
         format!(" ({} emulated)", grouped(report.emulated))
     } else {
@@ -147,6 +153,7 @@ pub(super) fn write_action(out: &mut Output, report: &EventReport, rows: Option<
     if !report.has_summary && report.acted == 0 {
         return out.line(format!("{selected} selected; no report has arrived yet"));
     }
+
     let verb = if report.switches_context {
         "switched"
     } else {
@@ -158,6 +165,7 @@ pub(super) fn write_action(out: &mut Output, report: &EventReport, rows: Option<
         0 => format!("{acted} of {selected} {verb}: {timing}"),
         _ => format!("{acted} of {selected} started ({timing}), but {failed} then failed"),
     });
+
     if report.has_summary {
         let absent = report
             .selected
@@ -169,6 +177,7 @@ pub(super) fn write_action(out: &mut Output, report: &EventReport, rows: Option<
         ));
         write_agents(out, rows.unwrap_or(&report.misses), verb);
     }
+
     if rows.is_none() {
         out.line("The node has kept only the counts and the first misses of this event.");
     }
@@ -178,6 +187,7 @@ pub(super) fn write_action(out: &mut Output, report: &EventReport, rows: Option<
             report.hedged, report.duplicates
         ));
     }
+
     if report.acted > 0 {
         let bound = match report.clock_bound_us {
             Some(us) => format!("±{}", millis(us.into())),
@@ -193,7 +203,8 @@ fn write_agents(out: &mut Output, rows: &[EventAgentRow], verb: &str) {
     if rows.len() > TABLE_ROWS_MAX {
         return out.lines(exceptions(rows, verb));
     }
-    let cells = |row: &EventAgentRow| {
+
+    let cells = rows.iter().map(|row| {
         let member = row
             .member
             .clone()
@@ -205,11 +216,11 @@ fn write_agents(out: &mut Output, rows: &[EventAgentRow], verb: &str) {
             or_dash(start(row)),
             result(row, verb),
         ]
-    };
+    });
     out.table(
         &["agent", "name", "member", "start", "result"],
         &[0, 3],
-        rows.iter().map(cells).collect(),
+        cells.collect(),
     );
 }
 
@@ -222,6 +233,7 @@ fn exceptions(rows: &[EventAgentRow], verb: &str) -> Vec<String> {
     {
         groups.entry(result(row, verb)).or_default().push(row);
     }
+
     let mut lines = Vec::new();
     for (result, rows) in groups {
         let named = rows.iter().filter(|row| row.name.is_some());
@@ -236,6 +248,7 @@ fn exceptions(rows: &[EventAgentRow], verb: &str) -> Vec<String> {
                 rows.len() - labels.len()
             ));
         }
+
         lines.push(format!("{result} ({})", count(rows.len(), "agent")));
         lines.extend(wrap(&labels.join(", "), "  ", COLUMNS));
     }
@@ -271,6 +284,7 @@ fn result(row: &EventAgentRow, verb: &str) -> String {
         Some(_) => " late",
         None => " at an unknown time",
     };
+
     match &row.miss {
         Some(miss) if row.has_acted() => format!("started{timing}, then {miss}"),
         Some(miss) if miss.reason == MissReason::NoAnswer => {
@@ -315,6 +329,7 @@ fn write_truth(out: &mut Output, report: &EventReport, rows: &[ReleaseRow]) {
             .filter(|error| error.unsigned_abs() <= us)
             .count()
     };
+
     out.line(format!(
         "by the harness (true time, replayed delays): {} within ±5 ms, {} within ±10 ms, {} within \
          ±50 ms",
@@ -322,6 +337,7 @@ fn write_truth(out: &mut Output, report: &EventReport, rows: &[ReleaseRow]) {
         within(10_000),
         within(50_000)
     ));
+
     let missing = report.emulated.saturating_sub(errors_us.len() as u64);
     out.lines(histogram(&errors_us, missing));
 }

@@ -85,6 +85,7 @@ pub(super) fn run(
     if order.strategy != Strategy::AtOnce {
         note(announcement(&started));
     }
+
     let plan = started.plan.clone();
     // A program can still fail after the quorum has started.
     let until = if plan.programs > 0 {
@@ -92,10 +93,12 @@ pub(super) fn run(
     } else {
         until
     };
+
     // Check which testnet nodes are up while the event runs. Later queries can then skip suspended
     // nodes instead of timing out.
     let nodes = session.testnet_nodes();
     let probed = thread::spawn(|| responsive_nodes(nodes));
+
     match waiter.wait(started, until) {
         Ok(report) => {
             if let Some(sent) = &order.context
@@ -106,6 +109,7 @@ pub(super) fn run(
                     "cannot update the pins of the contexts: {error:#}"
                 ));
             }
+
             let nodes = probed
                 .join()
                 .ok()

@@ -51,6 +51,7 @@ pub(super) fn run(
             Ok(result) => result,
             Err(error) => return waiter.cancel_if_interrupted(error),
         };
+
     let mut out = Output::new(&result);
     let missed = result.steps.iter().filter(|step| !step.reached).count();
     let noted = if missed == 0 {
@@ -63,6 +64,7 @@ pub(super) fn run(
         result.state,
         result.steps.len()
     ));
+
     let client = session.client()?;
     for id in result
         .steps
@@ -77,6 +79,7 @@ pub(super) fn run(
             events::agents(&client, id)?.as_deref(),
         );
     }
+
     if !result.reached {
         out.fail(anyhow!(
             "the cascade did not reach the threshold of every step"
@@ -96,6 +99,7 @@ fn sentence(step: &StepRow) -> String {
         "reachable"
     };
     let classes = classes.join(",");
+
     if step.events.is_empty() {
         return format!("{reach:<8} {classes:<10} the mesh has no agents of these classes");
     }

@@ -71,11 +71,6 @@ pub(crate) enum Award {
 
 impl Award {
     pub(crate) fn run(self, session: &Session) -> Result<Output> {
-        let send = |key: &str, op| {
-            session
-                .refuse_if_rejected(key, &op)
-                .and_then(|()| session.execute(key, op))
-        };
         match self {
             Self::Propose {
                 to,
@@ -104,6 +99,7 @@ impl Award {
                     session.names().of(&to)
                 ));
                 send(
+                    session,
                     &key,
                     Operation::EndorseAward(EndorseAward(AwardTerms {
                         to,
@@ -114,6 +110,7 @@ impl Award {
                 )
             }
             Self::Cancel { award, key } => send(
+                session,
                 &key,
                 Operation::CancelAward(CancelAward {
                     award: find(session, &award)?.id,
@@ -136,12 +133,20 @@ fn propose(session: &Session, key: &str, terms: AwardTerms) -> Result<Output> {
     Ok(out)
 }
 
+/// Submits `op`, unless the ledger would reject it.
+fn send(session: &Session, key: &str, op: Operation) -> Result<Output> {
+    session.refuse_if_rejected(key, &op)?;
+    session.execute(key, op)
+}
+
 /// Returns the only award whose id starts with `prefix`.
 fn find(session: &Session, prefix: &str) -> Result<AwardRow> {
+    // Start the page at the lowest id that can have this prefix.
     let first = format!("{prefix:0<64}").parse().unwrap_or(Hash::ZERO);
     let page = session
         .client()?
         .call(routes::AWARDS.query(&AwardCursor { from: Some(first) }))?;
+
     let mut matching = page
         .rows
         .into_iter()
@@ -156,6 +161,7 @@ fn find(session: &Session, prefix: &str) -> Result<AwardRow> {
 fn list(session: &Session, account: Option<&str>) -> Result<Output> {
     let client = session.client()?;
     let to = account.map(|text| session.account(text)).transpose()?;
+
     let mut rows = Vec::new();
     let mut from = Some(Hash::ZERO);
     // Read every page, so that junk proposals cannot hide an award from the guardians.
@@ -169,11 +175,13 @@ fn list(session: &Session, account: Option<&str>) -> Result<Output> {
         from = page.next;
     }
     rows.sort_by_key(|row| (row.status, row.deadline));
+
     let mut out = Output::new(&rows);
     if rows.is_empty() {
         out.line("No awards have been proposed.");
         return Ok(out);
     }
+
     let names = session.names();
     let cells = rows.iter().map(
         |AwardRow {
@@ -205,6 +213,7 @@ fn list(session: &Session, account: Option<&str>) -> Result<Output> {
             ]
         },
     );
+
     out.table(
         &[
             "award",

@@ -20,6 +20,7 @@ pub(super) fn sentences(row: &CanaryRow, now: TimeMs) -> Vec<String> {
         ProposalStatus::Executed => "widened to the whole mesh".to_owned(),
         _ => "rolled back".to_owned(),
     };
+
     let sectors = row
         .sectors
         .iter()
@@ -36,16 +37,20 @@ fn sector_sentence(sector: &CanarySectorRow, row: &CanaryRow) -> String {
         (SectorVerdict::Pending, Some(so_far)) => format!("{} so far", measured(metric, so_far)),
         (SectorVerdict::Pending, None) => "no majority has reported".to_owned(),
     };
-    let report = |CanaryReportRow { voter, measurement }: &CanaryReportRow| {
-        Some(format!(
-            "; node {voter} reported {}",
-            measured(metric, (*measurement)?)
-        ))
-    };
+
+    let reports = sector
+        .reports
+        .iter()
+        .filter_map(|CanaryReportRow { voter, measurement }| {
+            Some(format!(
+                "; node {voter} reported {}",
+                measured(metric, (*measurement)?)
+            ))
+        });
     format!(
         "sector {}: {state}{}",
         sector.sector,
-        sector.reports.iter().filter_map(report).collect::<String>()
+        reports.collect::<String>()
     )
 }
 

@@ -134,9 +134,11 @@ pub(super) fn emergencies(session: &Session) -> Result<Output> {
     let mut out = Output::new(&rows);
     let now = client.status()?.final_time;
     let names = session.names();
+
     if rows.iter().all(|row| row.until.is_none()) {
         out.line("No emergency is in force.");
     }
+
     for row in rows {
         let state = match row.until {
             Some(until) => format!(

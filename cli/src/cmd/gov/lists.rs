@@ -57,6 +57,7 @@ impl ListArgs {
             offset,
             limit,
         } = self;
+
         let own = Voters::named_or_own(session, &account)?;
         let voters = Some(voter_list(&own.accounts()));
         let before = before.map(|id| id.0);
@@ -71,6 +72,7 @@ impl ListArgs {
                 voters,
                 needs_vote,
             }))?;
+
         let mut out = Output::new(&page);
         let Some(last) = page.proposals.last() else {
             out.line(if needs_vote {
@@ -80,6 +82,7 @@ impl ListArgs {
             });
             return Ok(out);
         };
+
         let names = session.names();
         let name = |account: &AccountId| {
             own.display_name(account)
@@ -102,6 +105,7 @@ impl ListArgs {
                 .map(|row| proposal_cells(row, &name))
                 .collect(),
         );
+
         if let Some(row) = page
             .proposals
             .iter()
@@ -123,6 +127,7 @@ impl ListArgs {
                 grouped(page.more)
             ));
         }
+
         Ok(out)
     }
 }
@@ -182,8 +187,10 @@ pub(super) fn votes(session: &Session, proposal: ProposalId, choices: &[Choice])
             grouped(VOTES_MAX as u64)
         ));
     }
+
     votes.retain(|vote| choices.is_empty() || choices.contains(&vote.choice));
     votes.sort_by_key(|vote| Reverse(vote.power));
+
     let mut out = Output::new(&votes);
     let row = client.proposal(proposal)?.row;
     let names = session.names();
@@ -198,6 +205,7 @@ pub(super) fn votes(session: &Session, proposal: ProposalId, choices: &[Choice])
     if votes.is_empty() {
         return Ok(out);
     }
+
     let votes = votes
         .into_iter()
         .map(|vote| (vote.choice.to_string(), names.of(&vote.account), vote));
@@ -229,6 +237,7 @@ pub(super) fn parameters(session: &Session, name: Option<Parameter>) -> Result<O
         out.styled(explain(parameter, row, mesh30k_terminal::columns()));
         return Ok(out);
     }
+
     let mut out = Output::new(&rows);
     let cells = rows.into_iter().map(|row| {
         vec![
@@ -243,6 +252,7 @@ pub(super) fn parameters(session: &Session, name: Option<Parameter>) -> Result<O
         &[1],
         cells.collect(),
     );
+
     out.hint("For a parameter's range, run: mesh30k gov info parameters NAME");
     Ok(out)
 }
@@ -277,6 +287,7 @@ fn explain(parameter: Parameter, row: &ParameterRow, columns: usize) -> Vec<Line
                 .then(|| "can be tried on some sectors first, with --canary".to_owned()),
         ),
     ];
+
     fields
         .into_iter()
         .flat_map(|(name, text)| field(name, &text.unwrap_or_default(), columns))

@@ -219,6 +219,7 @@ impl ParameterArgs {
             duration,
             details,
         } = self;
+
         // If the user omits the title, the first change takes its place and would be missing from
         // the proposal.
         ensure!(
@@ -227,6 +228,7 @@ impl ParameterArgs {
                 "the title `{title}` looks like a change; put a title before the first NAME=VALUE"
             ))
         );
+
         let kind = match metric.zip(bound) {
             Some((metric, bound)) => ProposalKind::Canary(Canary {
                 changes,

@@ -92,11 +92,13 @@ impl Details {
             .not_before
             .map(|when| earliest_execution(session, when))
             .transpose()?;
+
         let effects = effects(session.client()?.simulate_proposal(kind.clone())?)?;
         // `note` keeps line breaks, and a change can contain untrusted text.
         for text in &preview(session, &effects) {
             note(visible(text));
         }
+
         let propose = Operation::Propose(Propose {
             title,
             description,
@@ -154,6 +156,7 @@ impl Proposer {
                 "key {key} is not a guardian; omit --emergency, or see `mesh30k gov info roles`"
             ))
         );
+
         let Some(row) = self
             .details
             .submit(session, self.title.unwrap_or(summary), kind)?
@@ -165,11 +168,13 @@ impl Proposer {
             return Ok(Output::empty());
         };
         emit(self.details.opened(&row))?;
+
         let proposal: ProposalId = row
             .created
             .concat()
             .parse()
             .context("the node did not name the new proposal")?;
+
         let signalled = session.submit(key, Operation::EnactProposal(EnactProposal { proposal }));
         if signalled.is_err() {
             note(format_args!(
@@ -183,6 +188,7 @@ impl Proposer {
                  --key KEY"
             ));
         }
+
         Ok(Output::empty())
     }
 }
@@ -324,12 +330,16 @@ pub(super) fn simulate(session: &Session, subject: &[String]) -> Result<Output> 
             ProposalKind::Parameter(changes.collect::<Result<_, _>>()?)
         }
     };
+
     let mut simulation = client.simulate_proposal(kind)?;
+
+    // An existing proposal does not conflict with itself.
     if let ProposalSimulation::Succeeds(effects) = &mut simulation {
         effects
             .conflicts
             .retain(|id| Some(ProposalId(*id)) != existing);
     }
+
     let mut out = Output::new(&simulation);
     match effects(simulation) {
         // An existing proposal keeps the rules under which it opened.

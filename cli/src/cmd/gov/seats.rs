@@ -50,28 +50,27 @@ pub(crate) struct OperatorArgs {
 impl OperatorArgs {
     pub(super) fn run(self, session: &Session) -> Result<Output> {
         let mut operators = session.client()?.operators()?;
-        let public = |name: &str| {
-            name.parse::<PublicKey>()
-                .or_else(|_| session.public_or_member(name))
-        };
+
         for name in &self.remove {
-            let key = public(name)?;
-            let unknown = || {
+            let key = operator_key(session, name)?;
+            ensure!(
+                operators.keys.contains(&key),
                 UsageError(format!(
                     "{name} is not an operator; `mesh30k gov info operators` lists them"
                 ))
-            };
-            ensure!(operators.keys.contains(&key), unknown());
+            );
             operators.keys.retain(|other| *other != key);
         }
+
         for name in &self.add {
-            let key = public(name)?;
+            let key = operator_key(session, name)?;
             ensure!(
                 !operators.keys.contains(&key),
                 UsageError(format!("{name} is already an operator"))
             );
             operators.keys.push(key);
         }
+
         operators.threshold = self.threshold.unwrap_or(operators.threshold);
         self.by.propose(
             session,
@@ -79,6 +78,12 @@ impl OperatorArgs {
             ProposalKind::Operators(operators),
         )
     }
+}
+
+/// Parses a public key, or else looks up the key or member with that name.
+fn operator_key(session: &Session, name: &str) -> Result<PublicKey> {
+    name.parse::<PublicKey>()
+        .or_else(|_| session.public_or_member(name))
 }
 
 pub(super) fn operators(session: &Session) -> Result<Output> {
@@ -89,18 +94,15 @@ pub(super) fn operators(session: &Session) -> Result<Output> {
         operators.threshold,
         operators.keys.len()
     ));
+
     let names = session.names();
-    let cells = |key: &PublicKey| {
+    let rows = operators.keys.iter().map(|key| {
         vec![
             names.of(&KeyPolicy::single(*key).account()),
             key.to_string(),
         ]
-    };
-    out.table(
-        &["operator", "public key"],
-        &[],
-        operators.keys.iter().map(cells).collect(),
-    );
+    });
+    out.table(&["operator", "public key"], &[], rows.collect());
     Ok(out)
 }
 
@@ -112,6 +114,7 @@ pub(super) fn validators(session: &Session) -> Result<Output> {
         "epoch {}  {size}, quorum {}",
         answer.epoch, answer.quorum
     ));
+
     if session.members().is_empty() {
         let cells = answer.validators.iter().map(|row| {
             let bonded = row.bonded_uftns.to_string();
@@ -136,6 +139,7 @@ pub(super) fn validators(session: &Session) -> Result<Output> {
             .map(|row| vec![session.node_label(row.node), row.validator_key.to_string()]);
         out.table(&["member", "validator key"], &[], cells.collect());
     }
+
     let changing = answer
         .candidates
         .iter()

@@ -41,6 +41,7 @@ impl ShowArgs {
         let mut out = Output::new(&detail);
         let names = session.names();
         let name = |account: &AccountId| names.of(account);
+
         let has_started = matches!(
             (&detail.kind, detail.row.status),
             (
@@ -59,6 +60,7 @@ impl ShowArgs {
             }
             _ => None,
         };
+
         let view = View {
             detail: &detail,
             canary: canary.as_ref(),
@@ -107,6 +109,7 @@ impl View<'_> {
                 finding.text
             )
         });
+
         let fields = [
             ("status", vec![self.status()]),
             (
@@ -159,9 +162,12 @@ impl View<'_> {
                     .collect(),
             ),
         ];
+
         let mut lines = Tone::Strong
             .of(format!("proposal {}  ", row.proposal))
             .paragraph(Tone::Plain, &row.title, columns);
+
+        // Only the first text of a field shows the field's name.
         for (mut name, texts) in fields {
             lines.extend(
                 texts
@@ -364,13 +370,12 @@ impl View<'_> {
         let id = self.detail.row.proposal;
         match row.status {
             ProposalStatus::Active => {
-                let undecided =
-                    |voter: &&VoterRow| voter.choice.is_none() || voter.delegate.is_some();
                 let voter = row
                     .voters
                     .iter()
-                    .filter(undecided)
+                    .filter(|voter| voter.choice.is_none() || voter.delegate.is_some())
                     .max_by_key(|voter| voter.power);
+
                 // A member signs with the node's key, which is the default.
                 let key = match voter.and_then(|voter| self.voters.name(&voter.account)) {
                     _ if row.has_equal_votes => String::new(),

@@ -34,6 +34,7 @@ impl SuggestArgs {
         if self.submit {
             return submit(session, suggestions.draft, self.key);
         }
+
         let mut out = Output::new(&suggestions);
         let rows = suggestions
             .metrics
@@ -41,6 +42,7 @@ impl SuggestArgs {
             .map(|watched| metric_row(watched, suggestions.days_needed));
         out.table(&["metric", "last day", "state"], &[1], rows.collect());
         out.line("");
+
         let Some(draft) = &suggestions.draft else {
             let has_worsened = suggestions
                 .metrics
@@ -56,6 +58,7 @@ impl SuggestArgs {
             ));
             return Ok(out);
         };
+
         for watched in suggestions
             .metrics
             .iter()
@@ -66,12 +69,14 @@ impl SuggestArgs {
         out.line("");
         out.line(&draft.description);
         out.line(format!("Suggestion: {}", draft.title));
+
         if let Some(id) = draft.proposed_as {
             out.line(format!(
                 "Proposal {id} already tries this; see `mesh30k gov show {id}`."
             ));
             return Ok(out);
         }
+
         out.line("");
         out.lines(command(draft, &self.key));
         out.hint(
@@ -126,6 +131,7 @@ fn metric_row(
         ),
         None => format!("no significant regression in {}", count(days.len(), "day")),
     };
+
     vec![
         metric.to_string(),
         or_dash(
@@ -147,7 +153,12 @@ fn write_days(
     let first_worse = days
         .len()
         .saturating_sub(regression.as_ref().map_or(0, |worse| worse.recent_days));
-    let row = |(at, DayRow { start, measurement }): (usize, &DayRow)| {
+    let shown = days
+        .iter()
+        .enumerate()
+        .skip(days.len().saturating_sub(DAYS_SHOWN));
+
+    let rows = shown.map(|(at, DayRow { start, measurement })| {
         let window = if at < first_worse {
             "baseline"
         } else {
@@ -159,12 +170,8 @@ fn write_days(
             measurement.samples.to_string(),
             window.to_owned(),
         ]
-    };
-    let rows = days
-        .iter()
-        .enumerate()
-        .skip(days.len().saturating_sub(DAYS_SHOWN))
-        .map(row);
+    });
+
     out.table(
         &["day", metric.name(), "samples", "window"],
         &[1, 2],
@@ -198,6 +205,7 @@ fn command(draft: &Draft, key: &str) -> Option<String> {
         }
         _ => return None,
     };
+
     let changes: Vec<String> = changes
         .iter()
         .map(|change| format!("{}={}", change.parameter, change.value))

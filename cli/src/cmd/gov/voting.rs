@@ -2,7 +2,6 @@
 
 use anyhow::Result;
 use clap::{Args, ValueEnum};
-use mesh30k_api::delegations::DelegationRow;
 use mesh30k_api::routes;
 use mesh30k_ledger::features::governance::{ProposalStatus, Topic, Track};
 use mesh30k_ledger::operation::{DelegateVotes, Operation};
@@ -50,6 +49,7 @@ pub(super) fn signal(
     if session.is_dry_run() || session.is_offline() {
         return Ok(out);
     }
+
     // The signal is final, so a failed lookup must not fail the command.
     let Ok(detail) = session.client()?.proposal(proposal) else {
         return Ok(out);
@@ -94,8 +94,9 @@ pub(super) fn delegations(session: &Session, account: &str) -> Result<Output> {
         .client()?
         .call(routes::DELEGATIONS.at(&session.account(account)?))?;
     let mut out = Output::new(&answer);
+
     let names = session.names();
-    let cells = |row: &DelegationRow| {
+    let rows = answer.topics.iter().map(|row| {
         let more = if row.has_more_delegators {
             " and more"
         } else {
@@ -107,11 +108,8 @@ pub(super) fn delegations(session: &Session, account: &str) -> Result<Output> {
             or_dash(row.delegate.map(|delegate| names.of(&delegate))),
             or_dash(delegators),
         ]
-    };
-    out.table(
-        &["topic", "delegate", "delegators"],
-        &[],
-        answer.topics.iter().map(cells).collect(),
-    );
+    });
+
+    out.table(&["topic", "delegate", "delegators"], &[], rows.collect());
     Ok(out)
 }

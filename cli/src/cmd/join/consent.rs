@@ -24,6 +24,7 @@ pub(super) fn with_answer(settings: Layers, kind: NetworkKind, screen: &Screen) 
         check_consent(&effective.finish()?.native, kind)?;
         return Ok(settings);
     }
+
     if kind.is_membership_closed() && is_interactive() {
         screen.flush();
         let answer = if is_confirmed(QUESTION)? {
@@ -33,6 +34,7 @@ pub(super) fn with_answer(settings: Layers, kind: NetworkKind, screen: &Screen) 
         };
         return Ok(settings.flag("--native-jobs", NATIVE_ALLOW, answer)?);
     }
+
     let who = if kind.is_membership_closed() {
         NativeSettings::ALL
     } else {

@@ -34,6 +34,7 @@ pub(super) fn join(mut launch: Launch<'_>, token: &str) -> Result<Output> {
         .parse()
         .map_err(|error| UsageError(format!("{error}")))?;
     let chain = token.context.chain;
+
     if !token.is_temporary {
         launch.screen.text(&format!("Joining {chain}"));
         let folder = launch.choose_folder(chain, Some(token.secret_key().public()))?;
@@ -41,6 +42,7 @@ pub(super) fn join(mut launch: Launch<'_>, token: &str) -> Result<Output> {
         let network = apply(&launch, &folder, &token)?;
         return launch.run(folder, &network);
     }
+
     if launch.wants_background {
         bail!(UsageError(
             "a temporary member lasts only as long as this command; leave out --background".into()
@@ -50,6 +52,7 @@ pub(super) fn join(mut launch: Launch<'_>, token: &str) -> Result<Output> {
     launch
         .screen
         .text(&format!("Joining {chain} as a temporary member"));
+
     let resumed = match dir_before_restart() {
         Some(dir) => ScratchDir::resume(&dir)?,
         None => None,
@@ -58,6 +61,7 @@ pub(super) fn join(mut launch: Launch<'_>, token: &str) -> Result<Output> {
         Some(scratch) => scratch,
         None => ScratchDir::create(&launch.node.dir.clone().unwrap_or_else(std::env::temp_dir))?,
     };
+
     let network = apply(&launch, &scratch.folder, &token)?;
     launch.run(scratch.folder.clone(), &network).map_err(|error| match error.downcast_ref() {
         Some(NodeError::Removed(_)) => anyhow!(RefusedError(format!(
@@ -82,6 +86,7 @@ fn apply(launch: &Launch<'_>, folder: &NodeDir, token: &InvitationToken) -> Resu
     {
         bail!(folder.other_network(other));
     }
+
     // The other members may be restarting too, and an application would wait for them until it
     // times out.
     let is_restart = dir_before_restart().is_some_and(|dir| dir == folder.path());
@@ -89,6 +94,7 @@ fn apply(launch: &Launch<'_>, folder: &NodeDir, token: &InvitationToken) -> Resu
         Some(genesis) if is_restart || folder.holder().is_some() => genesis,
         known => wait_for_admission(launch, folder, token, known)?,
     };
+
     let members = BootstrapNode {
         name: "members".to_owned(),
         addresses: token.addresses().collect(),
@@ -112,6 +118,7 @@ fn apply(launch: &Launch<'_>, folder: &NodeDir, token: &InvitationToken) -> Resu
             Some(token.checkpoint)
         }
     };
+
     if folder.holder().is_none() {
         record_token_trust(folder.path(), trust_of(token))?;
     }
@@ -177,6 +184,7 @@ fn wait_for_admission(
                 )
             }
         };
+
         // A member needs no admission, and its node finds the others when they return.
         if let Some(genesis) = known.take() {
             return Ok(genesis);
@@ -187,6 +195,7 @@ fn wait_for_admission(
                 "the invitation expired at {expires}; ask an operator to run `mesh30k invite`"
             )));
         }
+
         if obstacle != last_obstacle {
             launch.screen.finding(&Severity::Wait.of(
                 Kind::Invitation,
@@ -201,6 +210,7 @@ fn wait_for_admission(
 fn apply_once(launch: &Launch<'_>, folder: &NodeDir, token: &InvitationToken) -> Result<Admission> {
     let newcomer = launch.newcomer(folder)?;
     launch.claim(folder, Some(token.secret_key().public()))?;
+
     let Newcomer {
         identity,
         registration,
@@ -217,6 +227,7 @@ fn apply_once(launch: &Launch<'_>, folder: &NodeDir, token: &InvitationToken) ->
         validator_key: identity.validator().public(),
         node,
     };
+
     let admit = application.sign(
         &token.context,
         &token.secret_key(),

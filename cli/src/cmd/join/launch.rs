@@ -119,15 +119,11 @@ impl<'a> Launch<'a> {
     /// Warns if a node is about to be created in `folder`, although this machine has one of that
     /// network elsewhere.
     pub(crate) fn warn_of_second_node(&self, folder: &NodeDir, chain: ChainId) {
-        let is_namesake = |other: &JoinedNode| {
-            matches!(other.folder.genesis(), Ok(Some(genesis)) if genesis.chain == chain)
-                && matches!(claim::Claim::of(&other.folder), Ok(Some(claim)) if claim.machine.is_this())
-        };
         if self.node.dir.is_none()
             && !folder.config_file().exists()
             && let Some(other) = JoinedNode::all()
                 .filter(|other| !other.is_temporary)
-                .find(is_namesake)
+                .find(|other| is_own_node_of(other, chain))
         {
             let cause = format!(
                 "this machine already has a node of {chain}, and this command creates another one"
@@ -153,9 +149,11 @@ impl<'a> Launch<'a> {
     pub(crate) fn newcomer(&self, folder: &NodeDir) -> Result<Newcomer> {
         let layers = self.node.over(node::with_environment(Layers::new())?)?;
         let region = RegionChoice::of(&layers)?.region;
+
         self.claim(folder, None)?;
         let data = data_format::open(folder.path())?;
         let identity = NodeIdentity::open(&data.keys(), data.has_run())?;
+
         let registration = NodeRegistration {
             transport_key: identity.transport_key().public().0.to_vec(),
             host_key: identity.host_keys().newest().host().public(),
@@ -176,6 +174,7 @@ impl<'a> Launch<'a> {
     pub(crate) fn run(&self, folder: NodeDir, network: &NetworkFile) -> Result<Output> {
         let screen = &self.screen;
         claim::check(&folder)?;
+
         if let Some(pid) = folder.holder() {
             let running = format!("already running as pid {pid}");
             let outcome = if self.changes_settings(&folder, network)? {
@@ -192,9 +191,11 @@ impl<'a> Launch<'a> {
             self.finish_for_running_node(&folder, network)?;
             return Ok(Output::empty());
         }
+
         let settings = self.settings(&folder, network)?;
         let config = self.config(&folder, settings.clone())?;
         let mode = self.choose_mode(&folder)?;
+
         let disk = Disk::inspect(&config)?;
         let mut space = checks::disk(&disk, None);
         // An existing node starts read-only, and resumes by itself once there is room.
@@ -211,11 +212,15 @@ impl<'a> Launch<'a> {
                 warning
             });
         }
+
         screen.pass(&checks::ports(&Port::inspect(&config, false)))?;
+
+        // The checks have passed, so write the node's directory.
         self.claim(&folder, None)?;
         let account =
             KeyPolicy::single(folder.write(network, &settings)?.account().public()).account();
         screen.pass(&checks::keys(&Keys::inspect(&config)))?;
+
         let joined = JoinedNode {
             folder: folder.clone(),
             api: config.api.listen,
@@ -302,6 +307,7 @@ impl<'a> Launch<'a> {
             self.screen
                 .finding(&Severity::Warn.of(Kind::Node, cause).with_remedy(remedy))
         };
+
         let running = JoinedNode::running().next();
         let is_second_choice =
             self.is_temporary && running.as_ref().is_some_and(|other| !other.is_temporary);
@@ -320,6 +326,7 @@ impl<'a> Launch<'a> {
             );
             warn("other commands now use this node", &select_other);
         }
+
         if let Err(error) = joined.announce() {
             warn(
                 &format!(
@@ -330,6 +337,7 @@ impl<'a> Launch<'a> {
             );
             return false;
         }
+
         !is_second_choice && !self.session.uses_other_node()
     }
 
@@ -347,6 +355,7 @@ impl<'a> Launch<'a> {
         let mut layers = self.node.settings(folder, network)?;
         let region = RegionChoice::of(&self.node.over(node::with_environment(layers.clone())?)?)?;
         self.screen.finding(&region.finding());
+
         let workers = thread::available_parallelism()
             .map_or(1, usize::from)
             .min(WORKERS_MAX);
@@ -356,6 +365,7 @@ impl<'a> Launch<'a> {
                 .time_zone
                 .map(|_| ("node.region", region.region.to_string())),
         );
+
         if self.is_bootstrap_node {
             layers = layers.flag("--bootstrap-node", "p2p.relay", "true")?;
             layers = layers.flag("--bootstrap-node", "agents.count", "0")?;
@@ -367,11 +377,13 @@ impl<'a> Launch<'a> {
                 lent_memory_mib(&layers.clone().finish()?).to_string(),
             ));
         }
+
         for (key, value) in unless_set {
             if layers.origin(key) == Origin::Default {
                 layers = layers.flag("join", key, &value)?;
             }
         }
+
         consent::with_answer(layers, network.genesis().kind(), &self.screen)
     }
 
@@ -382,12 +394,14 @@ impl<'a> Launch<'a> {
         let is_level_chosen = layers.origin("log.level") != Origin::Default;
         let mut config = layers.finish()?;
         LogPlace::of_this_process().adapt(&mut config.log, is_level_chosen);
+
         if config.api.listen.port() == 0 {
             bail!(UsageError(
                 "other commands cannot find an API on port 0; choose a fixed port with --api-listen"
                     .into()
             ));
         }
+
         let data = config.node.data_dir.as_path();
         let own = folder.path();
         let [real_data, real_own] =
@@ -400,8 +414,15 @@ impl<'a> Launch<'a> {
                  or --dir"
             )));
         }
+
         Ok(config)
     }
+}
+
+/// Returns whether `node` is a node of `chain` that this machine has claimed.
+fn is_own_node_of(node: &JoinedNode, chain: ChainId) -> bool {
+    matches!(node.folder.genesis(), Ok(Some(genesis)) if genesis.chain == chain)
+        && matches!(claim::Claim::of(&node.folder), Ok(Some(claim)) if claim.machine.is_this())
 }
 
 /// Returns the memory that a temporary member offers. It has no other user, so it keeps only a

@@ -75,11 +75,13 @@ fn on_sale(client: &ApiClient) -> Result<Option<String>, ClientError> {
         .map(|server| server.name)
         .collect();
     let others = &all - &models;
+
     let sellers = client.sellers(None)?.into_iter();
     let agents: BTreeSet<_> = sellers
         .filter_map(|row| row.name)
         .filter(|name| !all.contains(name))
         .collect();
+
     let mut lists = Vec::new();
     for (kind, names) in [
         ("models", models),

@@ -43,6 +43,7 @@ impl Progress {
             .take_while(|step| step.severity == Severity::Ok)
             .count();
         let news = steps.get(self.printed_steps..done).unwrap_or_default();
+
         if !news.is_empty() || (done > 0 && done == steps.len()) {
             *self = Self {
                 printed_steps: done,
@@ -55,6 +56,7 @@ impl Progress {
             self.diagnosis_at = now.plus_ms(DIAGNOSIS_PAUSE_MS);
             return ProgressAction::Diagnose;
         }
+
         ProgressAction::Report(news)
     }
 
@@ -67,6 +69,7 @@ impl Progress {
             .map(|finding| finding.kind);
         findings
             .retain(|finding| finding.severity == Severity::Fail || Some(finding.kind) == awaited);
+
         // Ignore digits, so that a message is not repeated when only its numbers change.
         let key = |finding: &Finding| finding.cause.replace(char::is_numeric, "");
         let said = std::mem::replace(

@@ -66,12 +66,14 @@ impl ProgressReporter {
         let mut progress = Progress::begin(began);
         let mut has_joined = false;
         let mut awaits_reachability = false;
+
         while is_running() {
             thread::sleep(if has_joined {
                 JOINED_POLL_INTERVAL
             } else {
                 JOINING_POLL_INTERVAL
             });
+
             let status = client.status().ok();
             let steps: Vec<Finding> = status
                 .iter()
@@ -84,6 +86,7 @@ impl ProgressReporter {
             for finding in &news {
                 self.screen.finding(finding);
             }
+
             let Some(status) = status else { continue };
             let is_measured = status.reachability != Reachability::Unknown;
             if awaits_reachability && is_measured {
@@ -91,6 +94,7 @@ impl ProgressReporter {
                 self.screen
                     .finding(&checks::reachability(status.reachability));
             }
+
             if !has_joined && steps.iter().all(|step| step.severity == Severity::Ok) {
                 has_joined = true;
                 awaits_reachability =
@@ -120,6 +124,7 @@ impl ProgressReporter {
         for alert in holds {
             self.screen.finding(alert);
         }
+
         let later = (self.config.agents.count as usize).saturating_sub(status.hosted_agents);
         if later > 0 {
             let reason = format!(
@@ -129,6 +134,7 @@ impl ProgressReporter {
             self.screen
                 .finding(&Severity::Warn.of(Kind::Agents, reason));
         }
+
         if status.kind.is_membership_closed() {
             // Only peers can measure reachability. If they have not done so yet, `run` prints it
             // later.
@@ -140,11 +146,13 @@ impl ProgressReporter {
             }
             return;
         }
+
         self.screen
             .finding(&checks::reachability(status.reachability));
         if let Some(finding) = self.hub_finding(client) {
             self.screen.finding(&finding);
         }
+
         if let Some(label) = status.one_party_label() {
             let remedy = "it may be reset, and its FTNS has no value";
             let cause = format!("this test network is {label}");
@@ -160,12 +168,14 @@ impl ProgressReporter {
             self.screen
                 .finding(&test_network::apply_for_seat(&self.config, token));
         }
+
         // A founder gets instructions instead.
         if self.instructions.is_none() {
             for finding in offers::findings(client, status.node) {
                 self.screen.finding(&finding);
             }
         }
+
         self.screen.finding(&match client.account(&self.account) {
             Ok(row) if row.grant_uftns.is_zero() => {
                 Severity::Ok.of(Kind::Balance, row.balance_uftns.to_string())
@@ -194,6 +204,7 @@ impl ProgressReporter {
             let remedy = "see `mesh30k status`";
             return Some(Severity::Warn.of(Kind::Hub, cause).with_remedy(remedy));
         }
+
         let hub = hub?;
         let severity = if hub.seats > 0 || hub.unmet.is_empty() {
             Severity::Ok
@@ -212,6 +223,7 @@ impl ProgressReporter {
                 format!(" --dir {}", self.folder.path().display()),
             )
         };
+
         let (invitation, how_to_stop) = match self.mode {
             RunMode::Foreground => (
                 "In another terminal, try",
@@ -222,6 +234,7 @@ impl ProgressReporter {
                 format!("The node runs until a reboot, or until `mesh30k node stop{dir}`."),
             ),
         };
+
         if let Some(instructions) = &self.instructions {
             self.screen.text(&format!("{instructions}\n{how_to_stop}"));
             return;
@@ -265,6 +278,7 @@ impl ProgressReporter {
                 ("Joined in".to_owned(), commands)
             }
         };
+
         self.screen.text(&format!(
             "\n{outcome} {seconds}.{tenths} s. {invitation}:\n  mesh30k status{api}"
         ));
@@ -293,6 +307,7 @@ fn reach(addresses: &[AddressRow]) -> Finding {
             .of(Kind::Reachability, "only from this machine")
             .with_remedy("connect it to a network, or change --listen");
     }
+
     let mut public = addresses
         .iter()
         .filter(|row| row.scope == AddressScope::Internet);
@@ -302,6 +317,7 @@ fn reach(addresses: &[AddressRow]) -> Finding {
         ""
     };
     let finding = Severity::Ok.of(Kind::Reachability, format!("from {places}{caveat}"));
+
     // Many machines behind a router have a global IPv6 address, and most routers block it.
     if public.any(|row| !row.address.starts_with("/ip6/")) {
         finding

@@ -51,6 +51,7 @@ impl ScratchDir {
             )
         };
         fs::create_dir_all(parent).with_context(advice)?;
+
         let private = Permissions::from_mode(0o700);
         let made = tempfile::Builder::new()
             .prefix(PREFIX)
@@ -59,6 +60,7 @@ impl ScratchDir {
         let root = made.with_context(advice)?.keep();
         let lock = datadir::lock(&root)?;
         let folder = NodeDir::at(&root.join(NODE))?;
+
         warn_of_leftovers(sweep(parent));
         Ok(Self {
             root,

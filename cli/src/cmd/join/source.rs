@@ -34,10 +34,12 @@ impl Source {
                 .split_whitespace()
                 .filter_map(|entry| entry.split_once('='))
         };
+
         // Check built-in names first, so that a local file cannot impersonate a built-in network.
         if let Some((_, url)) = known().find(|(name, _)| word.is_none_or(|word| word == *name)) {
             return Ok(Self::Url(url.to_owned()));
         }
+
         let wrong = match word {
             Some(url) if url.starts_with("https://") || url.starts_with("http://") => {
                 return Ok(Self::Url(url.to_owned()));
@@ -49,6 +51,7 @@ impl Source {
                     .to_owned()
             }
         };
+
         let names: String = known().map(|(name, _)| format!("{name}, ")).collect();
         let restore = if word.is_none() {
             ". After a lost disk, run `mesh30k node restore BACKUP` first"
@@ -97,12 +100,14 @@ impl Source {
                 (fetch_text(place, NetworkFile::BYTES_MAX)?, place.to_owned())
             }
         };
+
         if text.trim_start().starts_with('<') {
             bail!(
                 "{place} is a web page, not a network file; sign in if you are behind a captive \
                  portal, or use the URL of the raw file"
             );
         }
+
         // Counting refuses the reserved key, which could overflow the stack of the parser.
         count_values(text.as_bytes()).with_context(|| format!("{place} is not a network file"))?;
         let file = NetworkFile::parse(&text)?;

@@ -63,6 +63,7 @@ fn propose(config: &Config, token: &SeatToken) -> Result<String> {
     let (identity, wallet) = open(config)?;
     let client = wallet.client();
     let node = client.status()?.node.context("it is not registered yet")?;
+
     let seats = client.validators()?;
     let key = identity.validator().public();
     let is_seated = seats.validators.iter().any(|row| row.validator_key == key);
@@ -73,11 +74,13 @@ fn propose(config: &Config, token: &SeatToken) -> Result<String> {
     {
         return Ok(seats.describe(node));
     }
+
     let expires = token.expires;
     ensure!(
         wallet.now() < expires,
         "the token expired at {expires}, so the founder must print a new one"
     );
+
     let proposal = token.proposal(node, key);
     let effects = match client.simulate_proposal(proposal.kind.clone())? {
         ProposalSimulation::Succeeds(effects) => effects,
@@ -87,6 +90,7 @@ fn propose(config: &Config, token: &SeatToken) -> Result<String> {
         .execute(Operation::Propose(proposal), FINAL_TIMEOUT)?
         .created
         .concat();
+
     let voting_ms = if effects.ends_early && effects.deciding_voter.is_some() {
         0
     } else {

@@ -9,10 +9,12 @@ use mesh30k_api::market::{Download, ListingRow};
 use mesh30k_api::routes;
 use mesh30k_api::tasks::MAX_COST_DEFAULT;
 use mesh30k_api::transactions::TransactionRow;
+use mesh30k_client::ApiClient;
 use mesh30k_ledger::features::market::Item;
 use mesh30k_ledger::operation::{Buy, Operation};
 use mesh30k_ledger::parameters::Parameters;
 use mesh30k_ledger::types::{AccountId, CarbonMass, NodeId, Uftns};
+use mesh30k_types::blob::BlobRef;
 use serde_json::json;
 
 use super::created;
@@ -85,6 +87,7 @@ impl BuyArgs {
             (_, None) => return Ok(1),
         };
         let wanted = wanted.map_err(UsageError)?;
+
         ensure!(
             wanted > 0,
             UsageError("the quantity is zero; name a positive one".into())
@@ -99,6 +102,7 @@ impl BuyArgs {
             wanted <= row.available,
             RefusedError(format!("cannot buy {asked}, because {left} is available"))
         );
+
         Ok(wanted)
     }
 
@@ -119,11 +123,13 @@ impl BuyArgs {
                 dir.display()
             )));
         }
+
         let node = session.home_node()?;
         let here = node
             .status()?
             .node
             .context("the node is not registered yet; see `mesh30k doctor not-ready`")?;
+
         let mut paid = None;
         if delivery_node(row) != Some(here) || session.is_dry_run() || session.is_offline() {
             let total_bytes = node
@@ -142,38 +148,43 @@ impl BuyArgs {
         } else {
             note("already bought; downloading without another transaction");
         }
-        let deliver = || -> Result<_> {
-            let blob = node.call_without_timeout(
-                routes::DOWNLOAD_LISTING
-                    .at(&row.id)
-                    .with(&Download { buyer }),
-            )?;
-            match &self.out {
-                Some(out) => save(&node, &blob, out)?,
-                None => {
-                    let name = row.record.terms.title.clone();
-                    let new = || BlobPin {
-                        name,
-                        is_directory: blob.is_directory,
-                        ..BlobPin::default()
-                    };
-                    // The buyer keeps a model that this node has so far held only in order to serve
-                    // it.
-                    let pin = BlobPin {
-                        until_unlisted: None,
-                        ..blob.pin.clone().unwrap_or_else(new)
-                    };
-                    node.pin_blob(&blob.blob.hash.to_string(), &pin)?;
-                }
-            }
-            Ok(blob.blob)
-        };
-        let blob = deliver().context("the download failed; repeat the command to resume it")?;
+
+        let blob = self
+            .download(&node, row, buyer)
+            .context("the download failed; repeat the command to resume it")?;
+
         let mut out = Output::new(&json!({"transaction": paid, "blob": blob}));
         if self.out.is_none() {
             out.line(blob.hash);
         }
         Ok(out)
+    }
+
+    /// Fetches a bought blob, and saves it to `--out` or else pins it in the node.
+    fn download(&self, node: &ApiClient, row: &ListingRow, buyer: AccountId) -> Result<BlobRef> {
+        let blob = node.call_without_timeout(
+            routes::DOWNLOAD_LISTING
+                .at(&row.id)
+                .with(&Download { buyer }),
+        )?;
+
+        if let Some(out) = &self.out {
+            save(node, &blob, out)?;
+            return Ok(blob.blob);
+        }
+
+        let pin = blob.pin.unwrap_or_else(|| BlobPin {
+            name: row.record.terms.title.clone(),
+            is_directory: blob.is_directory,
+            ..BlobPin::default()
+        });
+        // The buyer keeps a model that this node has so far held only in order to serve it.
+        let pin = BlobPin {
+            until_unlisted: None,
+            ..pin
+        };
+        node.pin_blob(&blob.blob.hash.to_string(), &pin)?;
+        Ok(blob.blob)
     }
 
     /// Submits the purchase at the price in `row`. The ledger rejects it if the seller has raised
@@ -186,6 +197,7 @@ impl BuyArgs {
         deliver_to: Option<NodeId>,
     ) -> Result<Option<TransactionRow>> {
         let limit = self.max_cost.unwrap_or(MAX_COST_DEFAULT);
+
         if delivery_node(row).is_none() {
             let rows = session.client()?.parameters()?.into_iter();
             let parameters = Parameters::defaults_with(
@@ -201,6 +213,7 @@ impl BuyArgs {
             );
             ensure!(cost <= limit, RefusedError(refusal));
         }
+
         let op = Operation::Buy(Buy {
             listing: row.id,
             quantity,

@@ -133,6 +133,7 @@ fn load(session: &Session, args: &ReportArgs) -> Result<CarbonTotals> {
         None if args.by == Some(Grouping::Task) => Some(""),
         given => given,
     };
+
     pending_payments::wait(session);
     let client = session.client()?;
     let mut totals = match prefix.map(str::to_ascii_lowercase) {
@@ -141,6 +142,7 @@ fn load(session: &Session, args: &ReportArgs) -> Result<CarbonTotals> {
         }
         None => CarbonTotals::fetch(&client)?,
     };
+
     if let Some(id) = &args.task {
         match totals
             .report()
@@ -157,6 +159,7 @@ fn load(session: &Session, args: &ReportArgs) -> Result<CarbonTotals> {
             count => bail!("`{id}` is the start of {count} task IDs; give more digits"),
         }
     }
+
     // A member of a private mesh need not declare a country. Its node's country applies.
     let members = session.members();
     for row in totals
@@ -169,6 +172,7 @@ fn load(session: &Session, args: &ReportArgs) -> Result<CarbonTotals> {
             .find(|member| member.account == row.key.requester);
         row.key.requester_region = member.map(|member| member.region);
     }
+
     totals.members = members
         .iter()
         .map(|member| (member.node, member.name.to_string()))
@@ -187,8 +191,10 @@ fn report(session: &Session, args: &ReportArgs) -> Result<Output> {
             whole.missing_blocks
         ));
     }
+
     // Reconcile the fund balances against the full report, before rows are filtered.
     let failures = whole.failures();
+
     let account = args
         .account
         .as_deref()
@@ -207,6 +213,7 @@ fn report(session: &Session, args: &ReportArgs) -> Result<Output> {
         uses: wanted.rows().collect(),
         ..whole
     };
+
     let mut out = Output::new(&shown);
     if args.csv {
         csv(&mut out, &shown)?;
@@ -224,6 +231,7 @@ fn report(session: &Session, args: &ReportArgs) -> Result<Output> {
     } else {
         out.lines(report::lines(&shown));
     }
+
     if !failures.is_empty() {
         out.fail(anyhow!(
             "the report does not balance: {}",
@@ -240,17 +248,19 @@ fn csv(out: &mut Output, accounting: &CarbonTotals) -> Result<()> {
         let Some(fields) = value.as_object() else {
             continue;
         };
+
         if titles.is_none() {
             let names: Vec<String> = fields.keys().cloned().collect();
             out.line(names.join(","));
             titles = Some(names);
         }
-        let plain = |value: &serde_json::Value| match value {
+
+        let cells = fields.values().map(|value| match value {
             serde_json::Value::String(text) => text.clone(),
             serde_json::Value::Null => String::new(),
             other => other.to_string(),
-        };
-        out.line(fields.values().map(plain).collect::<Vec<_>>().join(","));
+        });
+        out.line(cells.collect::<Vec<_>>().join(","));
     }
     Ok(())
 }
@@ -259,6 +269,7 @@ fn credits(session: &Session) -> Result<Output> {
     let client = session.client()?;
     let answer = client.call(routes::CARBON_CREDITS)?;
     let mut out = Output::new(&answer);
+
     let totals = answer.totals;
     let sign = if totals.is_conserved() { "=" } else { "IS NOT" };
     out.line(format!(
@@ -267,6 +278,7 @@ fn credits(session: &Session) -> Result<Output> {
         units::carbon(totals.held_ug),
         units::carbon(totals.retired_ug),
     ));
+
     let rows = answer.accounts.iter();
     let rows: Vec<_> = rows
         .map(|row| {

@@ -109,6 +109,7 @@ impl Offer {
     pub(super) fn run(self, session: &Session) -> Result<Output> {
         self.check_arguments()?;
         let price = self.price;
+
         let named = |name: &str| Changes {
             name: name.to_owned(),
             ..Changes::default()
@@ -144,6 +145,7 @@ impl Offer {
                 )
             }
         };
+
         let (id, op) = self.common.publication(session, item, changes)?;
         self.common.submit(session, id, op)
     }
@@ -163,6 +165,7 @@ impl Offer {
             ("--royalty", self.royalty.is_some()),
             ("--derived-from", !self.derived_from.is_empty()),
         ];
+
         match given
             .into_iter()
             .find(|(name, is_given)| *is_given && !accepted.contains(name))
@@ -190,18 +193,20 @@ impl Offer {
             common,
             ..
         } = self;
+
         match name {
             Some(name) if path.is_dir() => check_file(&path.join(published::module_file(name)))?,
             Some(_) => check_file(&path)?,
             None => {}
         }
+
         let node = session.home_node()?;
-        let parent = |(id, ppm): &(String, u32)| -> Result<Parent> {
+        let parents = derived_from.iter().map(|(id, ppm)| {
             Ok(Parent {
                 listing: node.listing(id, None)?.id,
                 ppm: *ppm,
             })
-        };
+        });
         let changes = Changes {
             name: file_name(&path),
             program: name,
@@ -212,9 +217,10 @@ impl Offer {
                     .node
                     .context("the node is not registered yet; see `mesh30k doctor not-ready`")?,
             ),
-            parents: derived_from.iter().map(parent).collect::<Result<_>>()?,
+            parents: parents.collect::<Result<_>>()?,
             ..Changes::default()
         };
+
         let local = blob_ref(&path)?;
         // A named program is always a directory.
         let wrapper = name
@@ -231,6 +237,7 @@ impl Offer {
             changes,
         )?;
         check_replaces_no_model(session, &node, id, &op)?;
+
         if !session.is_dry_run() {
             let stored = if path.is_dir() {
                 node.put_blob_directory(&path)?
@@ -245,6 +252,7 @@ impl Offer {
             if let Some(directory) = &wrapper {
                 node.put_blob_bytes(directory)?;
             }
+
             // The pin is the node's consent to deliver the blob under this listing.
             let hash = blob.hash.to_string();
             let mut pin = node.blob(&hash)?.pin.unwrap_or(BlobPin {
@@ -258,6 +266,7 @@ impl Offer {
             add_once(&mut pin.listings, id);
             node.pin_blob(&hash, &pin)?;
         }
+
         match name {
             Some(name) => common.submit_program(session, id, op, name),
             None => common.submit(session, id, op),
@@ -284,6 +293,7 @@ impl CommonArgs {
             node,
             parents,
         } = changes;
+
         let old = match session.client()?.listing(&id.to_string(), None) {
             Ok(row) => {
                 let advice = format!(
@@ -313,6 +323,7 @@ impl CommonArgs {
             }
             Err(error) => return Err(error.into()),
         };
+
         let stock = match stock {
             None if old.stock > 0 => Some(old.stock),
             given => given,
@@ -321,6 +332,7 @@ impl CommonArgs {
             stock.is_some() || !item.is_divisible(),
             UsageError("give the amount for sale, with a mass such as 2g".to_owned())
         );
+
         let mut terms = ListingTerms {
             title: self.title.clone().unwrap_or(old.title),
             about: self.description.clone().unwrap_or(old.about),
@@ -329,6 +341,7 @@ impl CommonArgs {
             royalty_ppm: royalty_ppm.unwrap_or(old.royalty_ppm),
             node,
         };
+
         if let Some(program) = program {
             terms.title = program.to_string();
             terms.royalty_ppm = 0;
@@ -336,6 +349,7 @@ impl CommonArgs {
                 terms.about = format!("{NAMED_PROGRAM}\n{}", terms.about);
             }
         }
+
         let op = Operation::Publish(Publish {
             item,
             terms,
@@ -364,6 +378,7 @@ impl CommonArgs {
             return Ok(Output::empty());
         };
         let mut out = created(&row, Some(id));
+
         let client = session.client()?;
         let seller = session.sender(&self.key)?.0;
         let namesakes = client
@@ -384,6 +399,7 @@ impl CommonArgs {
                 })?;
             out.hint(format_args!("It replaces listing {listing}."));
         }
+
         let is_default =
             Published::of_operators(&client, name)?.is_some_and(|program| program.listing == id);
         let address = if is_default {

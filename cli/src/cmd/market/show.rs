@@ -52,6 +52,7 @@ impl ListArgs {
             limit,
             offset,
         } = self;
+
         let seller = seller.map(|seller| session.account(&seller)).transpose()?;
         let words = words.join(" ");
         let query = ListingsQuery {
@@ -65,6 +66,7 @@ impl ListArgs {
             limit: Some(limit),
         };
         let page = session.client()?.call(routes::LISTINGS.query(&query))?;
+
         let mut out = Output::new(&page);
         let names = session.names();
         let cells = |row: &ListingRow| {
@@ -88,6 +90,7 @@ impl ListArgs {
                 names.of(seller),
             ]
         };
+
         let headings = [
             "id",
             "kind",
@@ -155,6 +158,7 @@ pub(super) fn show(session: &Session, id: &str) -> Result<Output> {
         published_at,
         ..
     } = &row.record;
+
     out.line(format!("{} listing {}", item.kind(), row.id));
     let mut field = |name: &str, value: String| out.line(format!("  {name:<10} {value}"));
     field("title", terms.title.clone());
@@ -173,6 +177,7 @@ pub(super) fn show(session: &Session, id: &str) -> Result<Output> {
             format!("{} on node {}", content.hash, session.node_label(node)),
         );
     }
+
     if let Some(name) = program_name(&row.record).filter(|_| row.available > 0) {
         field("run", format!("mesh30k run {name}@{seller}"));
     }
@@ -195,6 +200,7 @@ pub(super) fn show(session: &Session, id: &str) -> Result<Output> {
         Item::Agent(name) => field("call", call(session, name, &row.record)),
         _ => {}
     }
+
     match rating.count as usize {
         0 => field("rating", "none yet".to_owned()),
         n => field(
@@ -207,6 +213,7 @@ pub(super) fn show(session: &Session, id: &str) -> Result<Output> {
             ),
         ),
     }
+
     let Impact {
         buyers,
         runs,
@@ -216,6 +223,7 @@ pub(super) fn show(session: &Session, id: &str) -> Result<Output> {
     let counts = [(buyers, "buyer"), (runs, "run"), (citations, "citation")]
         .map(|(n, noun)| count(n as usize, noun));
     field("impact", format!("{}; earned {earned}", counts.join(", ")));
+
     for payee in payees {
         let share = percent(payee.ppm);
         let account = names.of(&payee.account);

@@ -145,6 +145,7 @@ impl Agents {
         if !self.words.is_empty() {
             return search::run(session, &self.words, self.limit.unwrap_or(RANKED_ROWS));
         }
+
         let node = self
             .node
             .as_ref()
@@ -154,6 +155,7 @@ impl Agents {
             .state
             .as_ref()
             .map(|state| state.replace(|letter: char| !letter.is_ascii_alphabetic(), ""));
+
         let ScopeFilter {
             sector,
             cluster,
@@ -219,6 +221,7 @@ impl History {
 fn list(session: &Session, query: &AgentParams) -> Result<Output> {
     let rows = session.client()?.call(routes::MESH_AGENTS.query(query))?;
     let mut out = Output::new(&rows);
+
     let rows = rows
         .iter()
         .map(|row| {
@@ -245,6 +248,7 @@ fn list(session: &Session, query: &AgentParams) -> Result<Output> {
             ]
         })
         .collect();
+
     out.table(
         &[
             "agent", "name", "class", "cluster", "node", "state", "score", "one-way", "work",
@@ -259,6 +263,7 @@ fn list(session: &Session, query: &AgentParams) -> Result<Output> {
 fn find(session: &Session, order: &FindParams) -> Result<Output> {
     let rows = session.client()?.call(routes::FIND_AGENTS.query(order))?;
     let mut out = Output::new(&rows);
+
     let hosts = rows
         .iter()
         .filter(|row| row.name.is_some())
@@ -266,6 +271,7 @@ fn find(session: &Session, order: &FindParams) -> Result<Output> {
         .collect();
     let contexts =
         Some(KnownContexts::ask(&session.client()?, hosts)).filter(KnownContexts::is_any_in_use);
+
     let rows = rows.iter().map(|row| {
         let mut cells = vec![
             row.agent.to_string(),
@@ -291,6 +297,7 @@ fn find(session: &Session, order: &FindParams) -> Result<Output> {
         );
         cells
     });
+
     let mut headings = vec![
         "agent",
         "class",
@@ -316,6 +323,7 @@ pub(super) fn statistics(session: &Session, by: By) -> Result<Output> {
         By::Sector => "sector",
         By::Cluster => "cluster",
     };
+
     let query = StatisticsParams {
         by: Some(by.to_owned()),
     };
@@ -323,6 +331,7 @@ pub(super) fn statistics(session: &Session, by: By) -> Result<Output> {
         .client()?
         .call(routes::MESH_STATISTICS.query(&query))?;
     let mut out = Output::new(&rows);
+
     let who = |extreme: Option<Extreme>| or_dash(extreme.map(|extreme| extreme.agent));
     let rows = rows.iter().map(|row| {
         vec![
@@ -341,6 +350,7 @@ pub(super) fn statistics(session: &Session, by: By) -> Result<Output> {
             who(row.least_reliable),
         ]
     });
+
     let headings = [
         "scope",
         "agents",
@@ -375,12 +385,14 @@ fn history(
         Span::Day => "day",
         Span::Week => "week",
     };
+
     let query = HistoryParams {
         agent,
         sector,
         resolution: Some(resolution.to_owned()),
     };
     let history = session.client()?.call(routes::MESH_HISTORY.query(&query))?;
+
     let mut out = Output::new(&history);
     out.line(format!(
         "impedance: now {}, last hour {}, last day {}, last week {}; change from the last day {}",
@@ -394,6 +406,7 @@ fn history(
                 .map(|ppm| format!("{:+} %", ppm / 10_000))
         )
     ));
+
     let now_ms = wall_ms();
     let rows = history.periods.iter().map(|period| {
         let ago_min = now_ms.saturating_sub(period.at_ms) / 60_000;

@@ -4,7 +4,7 @@ use std::fmt::Display;
 
 use anyhow::Result;
 use clap::{Args, Subcommand};
-use mesh30k_api::health::{BreakerRow, HealthReport};
+use mesh30k_api::health::HealthReport;
 use mesh30k_api::routes;
 use mesh30k_ledger::types::{Scope, TimeMs};
 use mesh30k_membership_core::health::{BreakerCommand, MAX_OPEN_MS};
@@ -93,13 +93,15 @@ fn write_health(out: &mut Output, report: &HealthReport, now: TimeMs) {
         }
         None => out.line("mode            none yet: the mesh is forming"),
     }
+
     name(out, "silent sectors", &report.unresponsive);
     name(out, "nodes down", &report.down);
     name(out, "slow agents", &report.slow);
+
     if report.breakers.is_empty() {
         return out.line("breakers        all closed");
     }
-    let row = |breaker: &BreakerRow| {
+    let rows = report.breakers.iter().map(|breaker| {
         let ends = breaker
             .until
             .map(|until| format!(" (opened manually, closes {})", from_now(now, until)))
@@ -111,12 +113,13 @@ fn write_health(out: &mut Output, report: &HealthReport, now: TimeMs) {
             from_now(now, breaker.since),
             why,
         ]
-    };
+    });
+
     out.line("");
     out.table(
         &["breaker", "state", "since", "reason"],
         &[],
-        report.breakers.iter().map(row).collect(),
+        rows.collect(),
     );
 }
 

@@ -134,7 +134,7 @@ fn list(session: &Session, list: &ConflictList, if_none: &str) -> Result<Output>
     let mut out = Output::new(list);
     if !list.conflicts.is_empty() {
         let now = session.now()?;
-        let cells = |row: &ConflictRow| {
+        let rows = list.conflicts.iter().map(|row| {
             let conflict = &row.case.conflict;
             vec![
                 row.id().to_string(),
@@ -144,9 +144,10 @@ fn list(session: &Session, list: &ConflictList, if_none: &str) -> Result<Output>
                 row.case.state().to_owned(),
                 from_now(now, conflict.at.min(now)),
             ]
-        };
+        });
         let headings = ["id", "priority", "agent", "what", "state", "when"];
-        out.table(&headings, &[2], list.conflicts.iter().map(cells).collect());
+        out.table(&headings, &[2], rows.collect());
+
         if list.matching > list.conflicts.len() as u64 {
             out.line(format!(
                 "showing the first {} of {}; see --limit, --sector, --agent",
@@ -157,6 +158,7 @@ fn list(session: &Session, list: &ConflictList, if_none: &str) -> Result<Output>
     } else if list.unanswered.is_empty() {
         out.line(if_none);
     }
+
     if !list.unanswered.is_empty() {
         let sectors: Vec<String> = list.unanswered.iter().map(ToString::to_string).collect();
         out.fail(anyhow!(
@@ -179,10 +181,12 @@ fn show(row: &ConflictRow) -> Output {
     let id = row.id();
     let case = &row.case;
     let conflict = &row.case.conflict;
+
     out.line(format!(
         "conflict {id}, agent {}: {}",
         conflict.agent, conflict.observation
     ));
+
     let mut fact = |name: &str, value: String| out.line(format!("  {name:<9} {value}"));
     fact("priority", priority(&conflict.observation));
     fact(
@@ -196,6 +200,7 @@ fn show(row: &ConflictRow) -> Output {
         "examined",
         finding(&conflict.finding, &conflict.observation),
     );
+
     match case
         .resolution
         .as_ref()
@@ -211,6 +216,7 @@ fn show(row: &ConflictRow) -> Output {
             fact("reason", format!("{reason:?}"));
         }
     }
+
     if let Some(set) = conflict.observation.checked_set()
         && case.quarantines()
     {
@@ -219,6 +225,7 @@ fn show(row: &ConflictRow) -> Output {
             format!("when it passes the reporter's `mesh30k model check {set}`"),
         );
     }
+
     if !case.is_closed() {
         let decisions = if case.is_open() {
             "uphold|dismiss"
@@ -250,6 +257,7 @@ fn evidence(observation: &Observation) -> Vec<(&'static str, String)> {
             .map(|(name, hash)| (*name, hash.to_string()))
             .collect()
     };
+
     match observation {
         Observation::Digest {
             event,
@@ -332,6 +340,7 @@ fn verify(session: &Session, sector: u32) -> Result<Output> {
             after: Some(after),
         }))
     };
+
     let mut chain = page(0)?;
     while let Some(last) = chain.records.last() {
         let more = page(last.number)?.records;
@@ -346,12 +355,14 @@ fn verify(session: &Session, sector: u32) -> Result<Output> {
             );
         }
     }
+
     check_whole(
         chain.records.first().map_or(1, |first| first.number),
         chain.records.len() as u64,
     )?;
     let head = verify_chain(&chain.records)?;
     let anchor = anchor(&chain.records, chain.attested_head)?;
+
     let mut out = Output::new(&chain);
     match chain.records.first().zip(chain.records.last()) {
         Some((first, last)) => {

@@ -124,38 +124,10 @@ fn listing(status: &Status, list: &MemberList, pool: &PoolAnswer) -> Output {
         list,
         pool: pool.as_ref().ok(),
     });
-    let row = |member: &MemberRow| {
-        let state = match (member.is_self, member.is_online, member.is_reachable) {
-            (true, ..) => "this machine",
-            (_, false, _) => "offline",
-            (_, true, true) => "online",
-            (_, true, false) => "online, behind NAT",
-        };
-        let roles = [
-            (member.is_operator, "operator"),
-            (member.is_validator, "validator"),
-            (member.must_stay && members.len() > 1, "must stay"),
-            (member.is_temporary, "temporary"),
-            (member.is_leaving, "leaving"),
-        ];
-        let roles: Vec<&str> = roles
-            .iter()
-            .filter(|(holds, _)| *holds)
-            .map(|(_, role)| *role)
-            .collect();
-        let ran = &member.usage.hosted;
-        let asked = &member.usage.requested;
-        let [node, name] = [member.node.to_string(), member.name.to_string()];
-        vec![
-            node,
-            name,
-            state.to_owned(),
-            roles.join(", "),
-            grouped(ran.parts),
-            grouped(asked.parts),
-            carbon(asked.carbon_ug),
-        ]
-    };
+
+    let rows = members
+        .iter()
+        .map(|member| member_row(member, members.len()));
     out.table(
         &[
             "node",
@@ -167,13 +139,14 @@ fn listing(status: &Status, list: &MemberList, pool: &PoolAnswer) -> Output {
             "est. CO2e caused",
         ],
         &[0, 4, 5, 6],
-        members.iter().map(row).collect(),
+        rows.collect(),
     );
     out.lines(crate::screen::versions::sentence(
         &status.version,
         &status.peer_versions,
         members,
     ));
+
     match pool {
         Ok(pool) => {
             out.line("");
@@ -181,6 +154,7 @@ fn listing(status: &Status, list: &MemberList, pool: &PoolAnswer) -> Output {
         }
         Err(error) => out.note(format!("the members' resources are unknown: {error}")),
     }
+
     if !invitations.is_empty() {
         let rows = invitations.iter().map(|it| {
             let id = it.key.to_string().chars().take(8).collect();
@@ -206,6 +180,40 @@ fn listing(status: &Status, list: &MemberList, pool: &PoolAnswer) -> Output {
     out
 }
 
+fn member_row(member: &MemberRow, mesh_size: usize) -> Vec<String> {
+    let state = match (member.is_self, member.is_online, member.is_reachable) {
+        (true, ..) => "this machine",
+        (_, false, _) => "offline",
+        (_, true, true) => "online",
+        (_, true, false) => "online, behind NAT",
+    };
+
+    let roles = [
+        (member.is_operator, "operator"),
+        (member.is_validator, "validator"),
+        (member.must_stay && mesh_size > 1, "must stay"),
+        (member.is_temporary, "temporary"),
+        (member.is_leaving, "leaving"),
+    ];
+    let roles: Vec<&str> = roles
+        .iter()
+        .filter(|(holds, _)| *holds)
+        .map(|(_, role)| *role)
+        .collect();
+
+    let ran = &member.usage.hosted;
+    let asked = &member.usage.requested;
+    vec![
+        member.node.to_string(),
+        member.name.to_string(),
+        state.to_owned(),
+        roles.join(", "),
+        grouped(ran.parts),
+        grouped(asked.parts),
+        carbon(asked.carbon_ug),
+    ]
+}
+
 fn remove(session: &Session, members: &[MemberRow], text: &str) -> Result<Output> {
     let node = session.node(text)?;
     let Some(member) = members.iter().find(|member| member.node == node) else {
@@ -213,6 +221,7 @@ fn remove(session: &Session, members: &[MemberRow], text: &str) -> Result<Output
             "`{text}` is not a member; see `mesh30k mesh member list`"
         )));
     };
+
     let is_own = session
         .account(NODE_KEY)
         .is_ok_and(|own| own == member.account);
@@ -221,6 +230,7 @@ fn remove(session: &Session, members: &[MemberRow], text: &str) -> Result<Output
     } else {
         session.operator_key(OPERATOR_KEY, "")?
     };
+
     must_make_blocks(members)?;
     let name = &member.name;
     let client = session.client()?;
@@ -230,6 +240,7 @@ fn remove(session: &Session, members: &[MemberRow], text: &str) -> Result<Output
     if matches!(executed, Ok(None)) {
         return Ok(Output::empty());
     }
+
     // A node that removes itself is disconnected and stops, possibly before it can confirm the
     // transaction.
     let is_gone = || match client.call(routes::MEMBERS) {
@@ -239,6 +250,7 @@ fn remove(session: &Session, members: &[MemberRow], text: &str) -> Result<Output
     if !is_gone() {
         executed?;
     }
+
     while !is_gone() {
         if monotonic().since_ms(began) > HANDOVER_TIMEOUT_MS {
             bail!(
@@ -248,6 +260,7 @@ fn remove(session: &Session, members: &[MemberRow], text: &str) -> Result<Output
         }
         thread::sleep(POLL_INTERVAL);
     }
+
     // A node that has removed itself can no longer ask anyone.
     let unconfirmed = if member.is_self {
         members.to_vec()
@@ -259,6 +272,7 @@ fn remove(session: &Session, members: &[MemberRow], text: &str) -> Result<Output
         .filter(|it| it.node != node)
         .map(|it| it.name.as_str())
         .collect();
+
     let mut out =
         Output::new(&serde_json::json!({ "node": node, "name": name, "unconfirmed": unconfirmed }));
     out.line(format!("removed {name}"));
@@ -267,6 +281,7 @@ fn remove(session: &Session, members: &[MemberRow], text: &str) -> Result<Output
     {
         report_ended(session, node, &work, &mut out);
     }
+
     if !unconfirmed.is_empty() {
         out.note(format!(
             "Not confirmed by {}. A member still serves {name} until it reaches one that has the \

@@ -44,6 +44,7 @@ impl Report {
             sector: self.sector,
         };
         let report = session.client()?.call(routes::REPORT.query(&query))?;
+
         let mut out = Output::new(&report);
         let scope = match self.sector {
             Some(sector) => format!("Sector {sector}"),
@@ -62,6 +63,7 @@ impl Report {
                 nodes.join(", ")
             ));
         }
+
         out.line("");
         out.table(
             &["work", "started", "failed", "mean wait on the host"],
@@ -71,6 +73,7 @@ impl Report {
                 work("model calls", report.total.model_calls),
             ],
         );
+
         out.line("");
         out.table(
             &["SLI", "value", "SLO", "result", "samples"],
@@ -89,6 +92,7 @@ impl Report {
                 grouped(report.total.emulated)
             ));
         }
+
         if !report.periods.is_empty() {
             out.line("");
             let headings = [
@@ -155,6 +159,7 @@ fn judged(row: &SliRow) -> Vec<String> {
         Some(false) => "MISSED",
         None => "-",
     };
+
     vec![
         row.label.clone(),
         row.value_text(),

@@ -45,6 +45,7 @@ impl Say {
                 "the sentence has {bytes} bytes; the limit is {SENTENCE_BYTES_MAX}"
             ))
         );
+
         let meaning = grammar
             .understand(&sentence, self.key.as_deref())
             .ok_or_else(|| not_understood(&grammar, &sentence))?;
@@ -56,6 +57,7 @@ impl Say {
             out.line(&meaning);
             return Ok(out);
         }
+
         note(format_args!("$ {meaning}"));
         let needs_own_key = meaning
             .arguments
@@ -69,6 +71,7 @@ impl Say {
                     .into()
             )
         );
+
         if let crate::Command::Freeze(freeze) = &command.command {
             note(format_args!(
                 "The freeze lasts {} unless it is thawed earlier.",
@@ -79,6 +82,7 @@ impl Say {
             !meaning.writes || self.yes || is_confirmed("Run it?")?,
             "nothing was run; answer y, or add --yes"
         );
+
         crate::run(command, session.clone())
     }
 }
@@ -116,6 +120,7 @@ fn not_understood(grammar: &Grammar, sentence: &str) -> UsageError {
             note(line);
         }
     }
+
     UsageError(match grammar.unknown(sentence).as_slice() {
         [] => "no command matches this sentence exactly, so nothing was run".to_owned(),
         words => format!(
@@ -133,6 +138,7 @@ pub(crate) fn nearest(grammar: &Grammar, sentence: &str) -> Vec<(String, String)
         .map(|command| (command.get_name().to_owned(), command))
         .collect();
     let mut found = Vec::new();
+
     while let Some((name, command)) = open.pop() {
         open.extend(
             command
@@ -148,6 +154,7 @@ pub(crate) fn nearest(grammar: &Grammar, sentence: &str) -> Vec<(String, String)
             found.push((std::cmp::Reverse(similarity), name, help));
         }
     }
+
     found.sort();
     found
         .into_iter()

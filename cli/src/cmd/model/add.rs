@@ -163,6 +163,7 @@ impl AddArgs {
             "Added {name}, {kind}, as listing {}: {bytes}, licence {licence}.",
             listing.short()
         ));
+
         if publication.provenance.has_terms() {
             out.hint(format_args!(
                 "`mesh30k market show {name}` shows its calls and its parents' shares. Each host \
@@ -178,6 +179,7 @@ impl AddArgs {
             None => out
                 .hint("A node that has run `mesh30k model serve` offers it within a few seconds."),
         }
+
         out.line(name);
         Ok(out)
     }
@@ -238,6 +240,7 @@ impl AddArgs {
             self.source
         );
         ensure!(Path::new(&self.source).is_file(), UsageError(advice));
+
         // The listing is public, so it does not reveal the user's directories.
         let source = Path::new(&self.source)
             .file_name()
@@ -245,6 +248,7 @@ impl AddArgs {
             .to_string_lossy()
             .into_owned();
         let name = self.name_of(&source)?;
+
         let paths = FileSet {
             parts: parts_of(&self.source),
             projector: self.projector.clone(),
@@ -259,6 +263,7 @@ impl AddArgs {
                 path: path.into(),
             })
         })?;
+
         let header = inspect(&inputs)?;
         let sizes = inputs.try_map(|input| input.path.metadata().map(|file| file.len()))?;
         self.check_name_early(session, node, &name, sizes.iter().sum())?;
@@ -285,6 +290,7 @@ impl AddArgs {
             None => Projector::Automatic,
         };
         let model = hub.find(&address.parse()?, projector)?;
+
         let bytes = model.bytes();
         let HubModel {
             source,
@@ -292,6 +298,7 @@ impl AddArgs {
             licence,
         } = model;
         let name = self.name_of(&source)?;
+
         // Fail before a long download if the listing could not be paid.
         let trial = listing_operation(
             node,
@@ -301,6 +308,7 @@ impl AddArgs {
             provenance.clone(),
         )?;
         session.refuse_if_rejected(NODE_KEY, &trial)?;
+
         let checksums = files.try_map(|file| anyhow::Ok(file.sha256.clone()))?;
         self.check_name_early(session, node, &name, bytes)?;
         let (files, mut header) = match fetch_from_mesh(session, node, &checksums, bytes)? {
@@ -313,6 +321,7 @@ impl AddArgs {
                 fetch_from_hub(&hub, node, &files)?
             }
         };
+
         header.licence = licence.or(header.licence);
         Ok(Added {
             name,
@@ -388,6 +397,7 @@ fn fetch_from_mesh(
 ) -> Result<Option<FileSet<BlobRef>>> {
     let mut copies = stored::trusted(session, node, &joint_checksum(checksums)?)?;
     copies.retain(|copy| copy.size_bytes == bytes);
+
     for copy in copies {
         let hash = copy.blob.hash.to_string();
         let was_stored = node.find_blob(&copy.blob.hash)?.is_some();
@@ -407,6 +417,7 @@ fn fetch_from_mesh(
                 continue;
             }
         }
+
         // The checksum in a listing is only the seller's claim.
         let Ok(blobs) = stored::files(node, &copy) else {
             continue;
@@ -414,6 +425,7 @@ fn fetch_from_mesh(
         if blobs.try_map(|blob| sha256_of(node, *blob))? == *checksums {
             return Ok(Some(blobs));
         }
+
         note(format_args!(
             "The file of listing {} has another checksum than it claims.",
             copy.listing.short()

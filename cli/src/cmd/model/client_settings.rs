@@ -69,6 +69,7 @@ impl Client {
             ..
         } = connection;
         let base = format!("{gateway}/v1");
+
         match self {
             Self::Codex => vec![export(CODEX_KEY, token), codex_function(&base, connection)],
             Self::Opencode => vec![export(
@@ -126,6 +127,7 @@ fn codex_function(base: &str, connection: &Connection) -> String {
     let provider = format!(
         r#"{{name="{PROVIDER}",base_url={url},env_key="{CODEX_KEY}",wire_api="responses"}}"#
     );
+
     let mut settings = vec![
         format!("model_provider={PROVIDER}"),
         format!("model_providers.{PROVIDER}={provider}"),
@@ -136,6 +138,7 @@ fn codex_function(base: &str, connection: &Connection) -> String {
             .context_tokens
             .map(|tokens| format!("model_context_window={tokens}")),
     );
+
     let options: Vec<String> = settings
         .iter()
         .map(|setting| format!("-c {}", quoted(setting)))
@@ -157,6 +160,7 @@ fn opencode_config(base: &str, connection: &Connection) -> String {
         "options": { "baseURL": base, "apiKey": connection.token },
         "models": { (name): details },
     });
+
     // Without `small_model`, opencode may send the first message to another provider to get a
     // title.
     json!({ "model": selected, "small_model": selected, "provider": { (PROVIDER): provider } })

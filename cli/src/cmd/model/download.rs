@@ -53,6 +53,7 @@ impl Download {
             sha256,
             ..
         } = file;
+
         let mut download = Self::open(file)?;
         match download.done_bytes {
             0 => note(format_args!("Downloading {source} ({}).", size(*bytes))),
@@ -62,6 +63,7 @@ impl Download {
                 size(*bytes)
             )),
         }
+
         download.receive(hub, file).with_context(|| {
             let done = size(download.done_bytes);
             format!(
@@ -69,6 +71,7 @@ impl Download {
                 size(*bytes)
             )
         })?;
+
         let found = download.checksum.digits();
         if found != *sha256 {
             download.remove()?;
@@ -96,6 +99,7 @@ impl Download {
             .truncate(false)
             .open(&path)
             .with_context(failure)?;
+
         match content.try_lock() {
             Ok(()) => {}
             Err(TryLockError::WouldBlock) => bail!(
@@ -104,6 +108,7 @@ impl Download {
             ),
             Err(TryLockError::Error(error)) => return Err(error).with_context(failure),
         }
+
         let mut checksum = Checksum::default();
         // This also moves the file's position to its end.
         let done_bytes = io::copy(&mut content, &mut checksum).with_context(failure)?;
@@ -130,6 +135,8 @@ impl Download {
                 Err(error) if before == 0 && failures == 0 => return Err(error),
                 Err(error) => error,
             };
+
+            // Only attempts that make no progress count as failures.
             if self.done_bytes > before {
                 failures = 0;
             } else if failures + 1 < ATTEMPTS_MAX {
@@ -139,6 +146,7 @@ impl Download {
                 return Err(failure);
             }
         }
+
         Ok(())
     }
 
@@ -185,11 +193,13 @@ pub(super) fn check_disks<'a>(
         total_bytes = total_bytes.saturating_add(file.bytes);
         missing_bytes = missing_bytes.saturating_add(file.bytes.saturating_sub(cached_bytes));
     }
+
     // The node may have some of the files already, and checks its own disk before it stores the
     // others.
     if missing_bytes == 0 {
         return Ok(());
     }
+
     let cache = disk::read(&folder)
         .with_context(|| format!("cannot read the free space in {}", folder.display()))?;
     // The node's status describes the disk of the ledger, and the blobs may be on another one.
@@ -199,6 +209,7 @@ pub(super) fn check_disks<'a>(
         total_bytes: blobs.disk_total_bytes,
         ..node.status()?.disk
     };
+
     Ok(check_space(
         &folder,
         cache,
@@ -217,6 +228,7 @@ fn check_space(
     node: &DiskRow,
     total_bytes: u64,
 ) -> Result<(), RefusedError> {
+    // Infer from its size and its free space whether the cache is on the node's disk.
     let is_one_disk = cache.total_bytes == node.total_bytes
         && cache.free_bytes.abs_diff(node.free_bytes) < SAME_DISK_BYTES;
     let node_bytes = total_bytes.saturating_add(node.reserve_bytes);
@@ -229,6 +241,7 @@ fn check_space(
         (missing_bytes, "the download needs")
     };
     let has_node_room = node.free_bytes >= node_bytes;
+
     if cache.free_bytes < needed_bytes {
         let alternative = if has_node_room {
             ", or set XDG_CACHE_HOME to a directory on another disk"
@@ -242,6 +255,7 @@ fn check_space(
             size(cache.free_bytes)
         )));
     }
+
     if !has_node_room {
         return Err(RefusedError(format!(
             "the node needs {} of disk space for the model and its own reserve, but has {} free; \

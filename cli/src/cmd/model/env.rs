@@ -48,6 +48,7 @@ struct ListedModel {
 impl EnvArgs {
     pub(super) fn run(self, session: &Session) -> Result<Output> {
         let node = session.home_node()?;
+
         // A stranger could claim the largest context, and then read the user's code and send tool
         // calls to the agent.
         let advice = "on a public network, give the model's name after the client's; see \
@@ -56,6 +57,7 @@ impl EnvArgs {
             self.model.is_some() || node.status()?.kind.trusts_reports(),
             UsageError(advice.to_owned())
         );
+
         let listed: ModelList = serde_json::from_value(node.call(routes::OPENAI_MODELS)?)?;
         let ListedModel {
             id: model,
@@ -72,11 +74,14 @@ impl EnvArgs {
                 "{model} is {kind}, but {client} needs a chat model; see `mesh30k model list`"
             )));
         }
+
         let name: AgentName = format!("env-{}", self.client.name()).parse()?;
         let previous = node
             .call(routes::TOKENS)?
             .into_iter()
             .find(|row| row.name == name);
+
+        // The new token inherits what is left of the previous token's limit.
         let left = previous.map(|row| Uftns(row.limit_uftns.0.saturating_sub(row.spent_uftns.0)));
         let limit_uftns = self.spend.or(left).unwrap_or(Uftns::ZERO);
         let model_calls = previous.map(|row| row.model_calls).unwrap_or_default();
@@ -99,6 +104,7 @@ impl EnvArgs {
         };
         let mut out = Output::new(&connection);
         out.lines(self.client.script(&connection));
+
         match context_tokens {
             Some(tokens) => out.hint(format_args!(
                 "The model is {}, with {tokens} tokens of context.",
@@ -110,6 +116,7 @@ impl EnvArgs {
                 connection.model
             )),
         }
+
         if !limit_uftns.is_zero() {
             out.hint(format_args!(
                 "The token {name} can spend up to {limit_uftns} from this node's account."
@@ -145,11 +152,13 @@ fn choose(mut models: Vec<ListedModel>, wanted: Option<&str>) -> Result<ListedMo
             `mesh30k agent attach --model`";
         return largest.ok_or_else(|| UsageError(advice.to_owned()).into());
     };
+
     let advice = format!(
         "clients could misread the name `{wanted}`; serve the model under a name of letters and \
          digits"
     );
     ensure!(is_plain_name(wanted), UsageError(advice));
+
     let listed_id = virtual_model(wanted).or_else(|| wanted.rsplit_once('@').map(|(name, _)| name));
     let Some(model) = models
         .iter()
@@ -159,6 +168,7 @@ fn choose(mut models: Vec<ListedModel>, wanted: Option<&str>) -> Result<ListedMo
             "no member serves a model named {wanted}; see `mesh30k model list`"
         )));
     };
+
     Ok(ListedModel {
         id: wanted.to_owned(),
         max_model_len: model.max_model_len,

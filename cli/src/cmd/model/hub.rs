@@ -114,6 +114,7 @@ impl Hub {
             .timeout_connect(Some(RESPONSE_TIMEOUT))
             .timeout_recv_response(Some(RESPONSE_TIMEOUT))
             .timeout_recv_body(Some(BODY_TIMEOUT));
+
         if let Some(path) = variable("SSL_CERT_FILE") {
             let pem = fs::read(&path)
                 .with_context(|| format!("cannot read {path}; correct or unset SSL_CERT_FILE"))?;
@@ -127,6 +128,7 @@ impl Hub {
                     .build(),
             );
         }
+
         Ok(Self {
             agent: config.build().into(),
             endpoint,
@@ -144,6 +146,7 @@ impl Hub {
         let entries: Vec<Entry> = self.json(&format!(
             "{endpoint}/api/models/{repo}/tree/{commit}?recursive=true"
         ))?;
+
         let first = address.choose(&entries)?;
         let projector = match projector {
             Projector::Automatic => projector_for(first, &entries)?,
@@ -154,6 +157,7 @@ impl Hub {
             parts: parts_of(first),
             projector: projector.map(str::to_owned),
         };
+
         let files = paths.try_map(|path| {
             let entry = entries.iter().find(|entry| entry.path == *path);
             let entry = entry.ok_or_else(|| UsageError(format!("{repo} has no file {path}")))?;
@@ -166,6 +170,7 @@ impl Hub {
                 sha256: lfs.oid.to_ascii_lowercase(),
             })
         })?;
+
         // The licence `other` has its name in a second field.
         let licence = ["license_name", "license"]
             .iter()
@@ -186,6 +191,7 @@ impl Hub {
         if start > 0 {
             request = request.header("Range", format!("bytes={start}-"));
         }
+
         request.call().map_err(|error| match error {
             // Hugging Face also answers 401 for a repository that does not exist.
             ureq::Error::StatusCode(code @ (401 | 403 | 404)) => {
@@ -236,12 +242,14 @@ pub(super) fn hub_address(source: &str) -> Result<Option<String>, UsageError> {
     if let Some(address) = source.strip_prefix("hf:") {
         return Ok(Some(address.to_owned()));
     }
+
     let Ok(url) = Url::parse(&with_scheme(source)) else {
         return Ok(None);
     };
     if !url.host_str().is_some_and(|host| HOSTS.contains(&host)) {
         return Ok(None);
     }
+
     let path = percent_decode_str(url.path()).decode_utf8_lossy();
     let segments: Vec<&str> = path
         .split('/')
@@ -269,6 +277,7 @@ pub(super) fn hub_address(source: &str) -> Result<Option<String>, UsageError> {
             )));
         }
     };
+
     // The page of a repository has this parameter while it shows the details of one file.
     let shown = url.query_pairs().find(|(key, _)| key == "show_file_info");
     let within = shown.map_or(within, |(_, file)| file.into_owned());
@@ -286,14 +295,15 @@ impl FromStr for Address {
         let (rest, quantisation) = text
             .split_once(':')
             .map_or((text, None), |(rest, tag)| (rest, Some(tag.into())));
-        let is_valid =
-            |part: &str| !part.is_empty() && !part.starts_with('.') && escaped(part) == part;
+
         match rest.splitn(3, '/').collect::<Vec<_>>()[..] {
-            [owner, name, ref path @ ..] if is_valid(owner) && is_valid(name) => Ok(Self {
-                repo: format!("{owner}/{name}"),
-                quantisation,
-                path: path.first().map(|&path| path.into()),
-            }),
+            [owner, name, ref path @ ..] if is_repo_segment(owner) && is_repo_segment(name) => {
+                Ok(Self {
+                    repo: format!("{owner}/{name}"),
+                    quantisation,
+                    path: path.first().map(|&path| path.into()),
+                })
+            }
             _ => Err(UsageError(format!(
                 "`hf:{text}` is invalid; use hf:OWNER/REPO, and add :QUANTISATION or /FILE"
             ))),
@@ -310,17 +320,11 @@ impl Address {
             .collect();
         models.sort_unstable_by_key(|path| (stem(path), *path));
         models.dedup_by(|later, first| is_part_of(later, first));
+
+        let mut found = models.clone();
+        found.retain(|model| self.selects(model, models.len() == 1));
+
         let wanted = self.path.as_deref().or(self.quantisation.as_deref());
-        let is_wanted = |model: &&str| match &self.path {
-            Some(path) => {
-                path.as_str() == *model
-                    || is_part_of(path, model)
-                    || model.starts_with(&format!("{path}/"))
-            }
-            None if wanted.is_none() && models.len() == 1 => true,
-            None => has_tag(model, wanted.unwrap_or(DEFAULT_QUANTISATION)),
-        };
-        let found: Vec<&str> = models.iter().copied().filter(is_wanted).collect();
         let wanted = wanted.unwrap_or(DEFAULT_QUANTISATION);
         bail!(UsageError(match found[..] {
             [] if models.is_empty() =>
@@ -338,6 +342,22 @@ impl Address {
             ),
         }))
     }
+
+    /// Returns whether this address names `model`. `is_only` means that the repository has no other.
+    fn selects(&self, model: &str, is_only: bool) -> bool {
+        match (&self.path, &self.quantisation) {
+            (Some(path), _) => {
+                path == model || is_part_of(path, model) || model.starts_with(&format!("{path}/"))
+            }
+            (None, Some(tag)) => has_tag(model, tag),
+            (None, None) => is_only || has_tag(model, DEFAULT_QUANTISATION),
+        }
+    }
+}
+
+/// Returns whether `part` is a valid owner or name of a repository.
+fn is_repo_segment(part: &str) -> bool {
+    !part.is_empty() && !part.starts_with('.') && escaped(part) == part
 }
 
 /// Chooses a projector: in the model's folder if there is one, and then by its precision.
@@ -350,11 +370,13 @@ fn projector_for<'a>(model: &str, entries: &'a [Entry]) -> Result<Option<&'a str
             .count();
         (folder(path) != folder(model), precision)
     };
+
     let mut found: Vec<&str> = gguf_files(entries)
         .filter(|path| is_projector(path))
         .collect();
     let best = found.iter().copied().map(rank).min();
     found.retain(|path| Some(rank(path)) == best);
+
     let advice = "the repository has several vision projectors; use --no-projector, or --projector \
         with one of";
     ensure!(

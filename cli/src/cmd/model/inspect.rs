@@ -44,16 +44,19 @@ pub(super) fn combine(FileSet { parts, projector }: FileSet<(String, Header)>) -
         );
         ensure!(found == (index + 1, count), UsageError(advice));
     }
+
     if let Some((label, header)) = projector {
         let advice =
             format!("{label} is not a vision projector; such a file is usually named mmproj*.gguf");
         ensure!(header.is_projector(), UsageError(advice));
     }
+
     let mut parts = parts.into_iter();
     let (label, mut first) = parts.next().context("the model has no file")?;
     for (_, part) in parts {
         first.add_part(&part);
     }
+
     let tensors = first.tensors;
     let refusal = |reason: &str| UsageError(format!("cannot add {label}: {reason}"));
     ensure!(
@@ -64,6 +67,7 @@ pub(super) fn combine(FileSet { parts, projector }: FileSet<(String, Header)>) -
         tensors > 0,
         refusal("it has no tensors, so it is not a model")
     );
+
     let expected = first.tensors_in_all_parts;
     let mixed =
         format!("its parts have {tensors} tensors instead of {expected}; download all parts again");

@@ -35,6 +35,7 @@ pub(super) fn run(session: &Session, words: &[String]) -> Result<Output> {
     let list = node.call(routes::MODEL_LIST.query(&ModelListParams {
         words: words.clone(),
     }))?;
+
     let mut out = Output::new(&list.models);
     if list.omitted_files > 0 {
         out.note(format_args!(
@@ -42,6 +43,7 @@ pub(super) fn run(session: &Session, words: &[String]) -> Result<Output> {
             count(list.omitted_files, "model file")
         ));
     }
+
     let status = node.status()?;
     if !status.freezes.is_empty() {
         out.note("A freeze is in force. Frozen models are not listed until the thaw.");
@@ -49,6 +51,7 @@ pub(super) fn run(session: &Session, words: &[String]) -> Result<Output> {
             return Ok(out);
         }
     }
+
     if status.kind.is_membership_closed() {
         for ModelListing {
             name, size_bytes, ..
@@ -61,6 +64,7 @@ pub(super) fn run(session: &Session, words: &[String]) -> Result<Output> {
             ));
         }
     }
+
     if list.models.is_empty() && !words.is_empty() {
         out.hint("No model matches. To see all models, run `mesh30k model list`.");
         return Ok(out);
@@ -81,6 +85,7 @@ pub(super) fn run(session: &Session, words: &[String]) -> Result<Output> {
         out.lines(&advice.reasons);
         out.line("");
     }
+
     let headings = [
         "model",
         "kind",
@@ -118,6 +123,7 @@ pub(super) fn run(session: &Session, words: &[String]) -> Result<Output> {
             scores,
         );
     }
+
     let files: Vec<Vec<String>> = list.models.iter().flat_map(file_rows).collect();
     if !files.is_empty() {
         out.line("");
@@ -143,6 +149,7 @@ fn model_row(session: &Session, entry: &ModelEntry) -> Vec<String> {
         .iter()
         .find_map(|server| server.model.parameters);
     let score = entry.scores.iter().find(|score| score.is_current);
+
     vec![
         entry.address.clone(),
         kind.map_or_else(|| "chat (assumed)".to_owned(), |kind| kind.to_string()),
@@ -254,6 +261,7 @@ fn named_hosts(
         .iter()
         .filter(|server| is_wanted(server))
         .collect();
+
     // Only the members of a private mesh have names.
     let label = |host| {
         if entry.owner.is_some() {
@@ -268,6 +276,7 @@ fn named_hosts(
             .take(NAMED_HOSTS_MAX)
             .map(|server| label(server.host)),
     );
+
     match servers.len() - names.len() {
         _ if names.is_empty() => None,
         0 => Some(names.join(", ")),

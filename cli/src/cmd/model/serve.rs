@@ -78,16 +78,18 @@ impl ServeArgs {
                 self.names.len()
             )));
         }
+
         let is_named = !self.names.is_empty();
         let arguments = checked_arguments(self.arguments, Scope::AllModels)?;
         let is_unconfined = self.unconfined || !can_confine(is_named)?;
         // This also fails before any download if the settings cannot be saved.
         let kind = NodeSettings::read(session)?.node.status()?.kind;
-        let caller = |who: &String| {
+
+        let callers = self.allow.iter().map(|who| {
             who.parse::<Allowed>()
                 .or_else(|_| session.account(who).map(Allowed::Account))
-        };
-        let callers: Vec<Allowed> = self.allow.iter().map(caller).collect::<Result<_>>()?;
+        });
+        let callers: Vec<Allowed> = callers.collect::<Result<_>>()?;
 
         let program = if self.download_llama {
             llama_cpp::install()?
@@ -125,6 +127,7 @@ impl ServeArgs {
             gpus: self.gpus,
             llama,
         };
+
         let named = select(session, &current.node, given, &mut service)?;
         let settings = Settings {
             service: Some(service),
@@ -134,6 +137,7 @@ impl ServeArgs {
         let names = current.replace(&settings, move |node, rows| {
             confirm(node, rows, &named, has_trial)
         })?;
+
         let mut out = Output::new(&json!({ "models": names, "serves_all": !is_named }));
         out.line(match (is_named, kind.trusts_reports()) {
             (true, _) => format!(
@@ -175,6 +179,7 @@ fn select(
             service.names.push(name);
             model
         };
+
         let advice = format!(
             "two of these models have the name {}; give only one",
             model.name
@@ -206,6 +211,7 @@ fn confirm(
             Some(failure) => bail!(RefusedError(format!("cannot serve {name}: {failure}"))),
         }
     }
+
     for model in named {
         let name = agent_name_of(&model.name)?;
         let fetch = || node.call_without_timeout(routes::FETCH_MODEL.at(&name));
@@ -219,6 +225,7 @@ fn confirm(
             run_trial(node, &model.name)?;
         }
     }
+
     for name in &names {
         await_listed(node, name)?;
     }
@@ -270,21 +277,22 @@ fn find_trusted(session: &Session, node: &ApiClient, name: &str) -> Result<Model
     if let Some(model) = stored::named(session, node, name)? {
         return Ok(model);
     }
+
     let mut namesakes = stored::search(node, name, None)?;
     namesakes.retain(|model| model.name == name);
     ensure!(!namesakes.is_empty(), stored::unknown(name));
+
     let names = session.names();
-    let choice = |model: &ModelListing| {
-        format!(
-            "{} (from {})",
-            model.listing.short(),
-            names.of(&model.seller)
-        )
-    };
     let choices: Vec<_> = namesakes
         .iter()
         .take(SUGGESTED_LISTINGS_MAX)
-        .map(choice)
+        .map(|model| {
+            format!(
+                "{} (from {})",
+                model.listing.short(),
+                names.of(&model.seller)
+            )
+        })
         .collect();
     bail!(UsageError(format!(
         "anyone can use this name on a public network; instead of {name}, give the id of a \

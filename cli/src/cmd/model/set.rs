@@ -62,6 +62,7 @@ impl SetArgs {
         let mut settings = current.saved.clone();
         let name = self.name.clone();
         let earlier = settings.models.remove(&name);
+
         let model = match settings
             .service
             .as_ref()
@@ -70,6 +71,7 @@ impl SetArgs {
             Some(id) => stored::by_id(&current.node, &id.to_string()),
             None => stored::named(session, &current.node, &name)?,
         };
+
         let has_trial = !self.no_trial;
         let options = match (model, earlier) {
             (Some(model), earlier) => {
@@ -81,11 +83,13 @@ impl SetArgs {
         if options != ModelOptions::default() {
             settings.models.insert(name.clone(), options.clone());
         }
+
         let mut out = Output::new(&options);
         out.line(format!("{name}: {}", describe(&options)));
         if settings == current.saved {
             return Ok(out);
         }
+
         let is_served = current.replace(&settings, move |node, rows| {
             let Some(row) = rows.into_iter().find(|row| row.name == name) else {
                 return Ok(false);
@@ -99,6 +103,7 @@ impl SetArgs {
             }
             Ok(true)
         })?;
+
         if !is_served {
             out.hint(
                 "This node does not serve the model now. The options apply after \
@@ -119,13 +124,17 @@ impl SetArgs {
         options.slots = self.slots.or(options.slots);
         options.gpus = self.gpus.or(options.gpus);
         options.kind = self.kind.or(options.kind);
+
         let arguments = checked_arguments(self.arguments, Scope::OneModel)?;
         if !arguments.is_empty() {
             options.arguments = arguments;
             options.directory =
                 Some(std::env::current_dir().context("cannot read the working directory")?);
         }
+
+        // A kind and arguments describe one file, so record which.
         options.file = (options.kind.is_some() || !options.arguments.is_empty()).then_some(file);
+
         if let Some((context, cache)) = options.context_tokens.zip(options.cache_tokens) {
             let advice = format!(
                 "a cache of {cache} tokens cannot hold a context of {context}; raise --cache"
@@ -168,6 +177,7 @@ fn describe(options: &ModelOptions) -> String {
         (!options.arguments.is_empty())
             .then(|| format!("arguments `{}`", options.arguments.join(" "))),
     ];
+
     let parts: Vec<String> = parts.into_iter().flatten().collect();
     if parts.is_empty() {
         "default options".to_owned()

@@ -50,11 +50,13 @@ impl NodeSettings {
                 .map_or(0, |service| service.timeout_ms),
         );
         let node = self.node.with_new_timeout(load_timeout + REGISTER_TIMEOUT);
+
         let data_dir = self.data_dir.clone();
         let confirmed = unless_interrupted(
             || Ok(settings.write(&data_dir)?),
             move || confirm(&node, reload(&node)?),
         );
+
         confirmed.inspect_err(|_| {
             let undo = || -> Result<_> {
                 self.saved.write(&self.data_dir)?;

@@ -38,6 +38,7 @@ pub(super) fn confirm(session: &Session, genesis: &Genesis, checkpoint: &Checkpo
     let epoch = before
         .map(|handover| handover.leads_to().0)
         .unwrap_or_default();
+
     checkpoint.check_header(&header)?;
     checkpoint.check_block(
         checkpoint.height,

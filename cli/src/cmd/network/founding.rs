@@ -80,6 +80,7 @@ pub(super) fn add(network: &mut NetworkDescription, introduction: &Introduction)
         !has(network, introduction)?,
         "it is already in the network file"
     );
+
     match introduction.role.clone() {
         Role::Operator { key } => {
             check_founder(network, key)?;
@@ -104,6 +105,7 @@ pub(super) fn add(network: &mut NetworkDescription, introduction: &Introduction)
         }
         Role::Bootstrap { .. } => {}
     }
+
     network.bootstrap.extend(introduction.bootstrap_node()?);
     Ok(())
 }
@@ -126,6 +128,7 @@ fn check_founder(network: &NetworkDescription, key: PublicKey) -> Result<()> {
 pub(super) fn has(network: &NetworkDescription, introduction: &Introduction) -> Result<bool> {
     let genesis = &network.genesis;
     let is_named = |key| network.founders.get(key) == Some(&introduction.name);
+
     Ok(match &introduction.role {
         Role::Operator { key } => is_named(key) && genesis.operators.keys.contains(key),
         Role::Validator {

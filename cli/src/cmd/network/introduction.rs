@@ -102,6 +102,7 @@ impl Introduce {
             dir,
             addresses: self.addresses,
         });
+
         let usage = |text: &str| Err(UsageError(text.to_owned()).into());
         let role = match (self.role, machine, self.region) {
             (RoleName::Operator, None, None) => Role::Operator {
@@ -119,11 +120,13 @@ impl Introduce {
                 return usage("a bootstrap node needs --dir and --address, and no --region");
             }
         };
+
         let introduction = Introduction {
             name: self.name.to_string(),
             role,
         };
         introduction.bootstrap_node()?;
+
         let path = self
             .out
             .unwrap_or_else(|| format!("{}.json", self.name).into());
@@ -131,6 +134,7 @@ impl Introduce {
             &path,
             &format!("{:#}\n", serde_json::to_value(&introduction)?),
         )?;
+
         let mut out = Output::new(&introduction);
         out.line(format!(
             "Send {} to the founder who assembles the network file. It contains no secrets.",
@@ -152,6 +156,7 @@ impl Machine {
             region,
             is_volunteer: false,
         };
+
         let account_key = identity.account().public();
         let validator_key = identity.validator().public();
         Ok(Role::Validator {
@@ -202,11 +207,13 @@ impl Introduction {
                 addresses,
             } => (transport_key.0.as_slice(), addresses),
         };
+
         let found = addresses.len();
         ensure!(
             (1..=MAX_ADDRESSES).contains(&found),
             "a node must have 1 to {MAX_ADDRESSES} addresses, but this one has {found}"
         );
+
         let peer = peer_of(key).context("the transport key is not a valid Ed25519 key")?;
         let addresses = addresses
             .iter()
@@ -219,7 +226,19 @@ impl Introduction {
 }
 
 fn address(text: &str) -> Result<String> {
-    let is_host = |kind: &str, host: &str| match kind {
+    let parts: Vec<&str> = text.split('/').collect();
+    let is_address = matches!(parts[..], ["", kind, host, "tcp", port] if is_dialable(kind, host) && port.parse::<NonZeroU16>().is_ok());
+    ensure!(
+        is_address,
+        "other nodes can't dial {text}; use an address such as /ip4/192.0.2.1/tcp/7430 (or \
+         /ip6/..., /dns4/...)"
+    );
+    Ok(text.to_owned())
+}
+
+/// Returns whether other nodes could dial `host`. `kind` is its multiaddress protocol.
+fn is_dialable(kind: &str, host: &str) -> bool {
+    match kind {
         "ip4" => host
             .parse::<Ipv4Addr>()
             .is_ok_and(|ip| !ip.is_unspecified()),
@@ -230,13 +249,5 @@ fn address(text: &str) -> Result<String> {
             !host.is_empty() && host.bytes().all(|byte| byte.is_ascii_graphic())
         }
         _ => false,
-    };
-    let parts: Vec<&str> = text.split('/').collect();
-    let is_address = matches!(parts[..], ["", kind, host, "tcp", port] if is_host(kind, host) && port.parse::<NonZeroU16>().is_ok());
-    ensure!(
-        is_address,
-        "other nodes can't dial {text}; use an address such as /ip4/192.0.2.1/tcp/7430 (or \
-         /ip6/..., /dns4/...)"
-    );
-    Ok(text.to_owned())
+    }
 }

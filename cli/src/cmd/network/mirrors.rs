@@ -64,8 +64,9 @@ pub(crate) fn find(client: &ApiClient, known: &NetworkFile) -> Result<Vec<Mirror
             urls.push(url);
         }
     }
+
     let fingerprint = known.fingerprint_fragment();
-    let ask = |url: &String| {
+    let mirrors = in_parallel(&urls, |url: &String| {
         let file = download(url).ok()?;
         let is_usable =
             file.fingerprint_fragment() == fingerprint && file.verify(TimeMs(wall_ms())).is_ok();
@@ -73,8 +74,8 @@ pub(crate) fn find(client: &ApiClient, known: &NetworkFile) -> Result<Vec<Mirror
             join_url: format!("{url}#{fingerprint}"),
             file,
         })
-    };
-    Ok(in_parallel(&urls, ask).into_iter().flatten().collect())
+    });
+    Ok(mirrors.into_iter().flatten().collect())
 }
 
 /// Returns the URL at which the validator with this multiaddress serves the file by default.

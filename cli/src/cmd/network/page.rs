@@ -54,15 +54,18 @@ impl Page {
                 index.display()
             ))
         );
+
         let client = session.client()?;
         let status = client.status()?;
         let network = self.network_file(status.genesis)?;
         let page = files(&client, status, network, &[])?;
+
         std::fs::create_dir_all(&self.out)
             .with_context(|| format!("creating {}", self.out.display()))?;
         for (name, text) in page {
             replace(&self.out.join(name), &text)?;
         }
+
         let mut out = Output::new(&serde_json::json!({ "page": index.to_string_lossy() }));
         out.line(format!(
             "wrote {}; regenerate it every few minutes to keep it current",
@@ -80,6 +83,7 @@ impl Page {
                 .flatten();
             return Ok(joined.filter(is_ours));
         };
+
         let file = NetworkFile::read(path)?;
         file.verify_signatures()?;
         ensure!(
@@ -109,6 +113,7 @@ pub(super) fn files(
     if join_urls.is_empty() {
         join_urls.extend(network.as_ref().and_then(NetworkFile::join_url));
     }
+
     let snapshot = Snapshot {
         join_urls,
         network,
@@ -124,6 +129,7 @@ pub(super) fn files(
         report: client.call(routes::REPORT)?,
         proposals: proposals(client)?,
     };
+
     let style = [
         NODE_STYLE.split_inclusive('}').next().unwrap_or_default(),
         include_str!("page/network.css"),

@@ -72,6 +72,7 @@ pub(super) fn by_founder(network: &NetworkDescription) -> BTreeMap<&str, Power> 
         .map(|(key, name)| (KeyPolicy::single(*key).account(), name.as_str()))
         .collect();
     let owner = |account: AccountId| owners.get(&account).copied().unwrap_or(UNNAMED);
+
     let mut powers = BTreeMap::<&str, Power>::new();
     for key in &genesis.operators.keys {
         powers
@@ -89,6 +90,7 @@ pub(super) fn by_founder(network: &NetworkDescription) -> BTreeMap<&str, Power> 
     {
         powers.entry(owner(guardian.account)).or_default().guardians += 1;
     }
+
     let total: u128 = genesis
         .accounts
         .iter()
@@ -115,15 +117,18 @@ pub(super) fn check(network: &NetworkDescription) -> Result<(), PowerError> {
     if is_exempt(network) {
         return Ok(());
     }
+
     let genesis = &network.genesis;
     let operators = genesis.operators.keys.len();
     let validators = genesis.validators.len();
     let threshold = usize::from(genesis.operators.threshold);
     let quorum_ppm = genesis.parameters.get(Parameter::QuorumPpm);
     let hosts: BTreeSet<_> = network.bootstrap.iter().map(|node| &node.name).collect();
+
     at_least("operators", operators, OPERATORS_MIN.max(threshold + 1))?;
     at_least("validators", validators, VALIDATORS_MIN)?;
     at_least("people with bootstrap nodes", hosts.len(), 2)?;
+
     let all_guardians = genesis
         .roles
         .iter()
@@ -162,6 +167,7 @@ pub(super) fn check(network: &NetworkDescription) -> Result<(), PowerError> {
             return Err(PowerError::Cancels(name));
         }
     }
+
     Ok(())
 }
 

@@ -73,6 +73,7 @@ pub(crate) fn start(config: &Config) -> Result<()> {
     let folder = NodeDir::at(&config.node.data_dir)?;
     let client = ApiClient::new(&config.api.listen.to_string());
     let thread = thread::Builder::new().name("publisher".into());
+
     if let Some(address) = config.network.publish() {
         let publisher = Publisher {
             url: Host::announced(config).map(|host| host.public_url(config)),
@@ -152,6 +153,7 @@ impl Publisher {
                  unset it"
             ))
         })?;
+
         let listener = bind(PUBLISH_KEY, address)?;
         let files = PublicFiles::default();
         let publisher = Self {
@@ -164,6 +166,7 @@ impl Publisher {
             next_proposal: None,
             admitted: None,
         };
+
         publisher.expose();
         serve(listener, publisher.files.clone())?;
         Ok(publisher)
@@ -188,6 +191,7 @@ impl Publisher {
             }
             thread::sleep(SEAT_POLL);
         };
+
         if address.ip().is_unspecified() {
             address.set_ip(dual_stack_wildcard());
         }
@@ -197,6 +201,7 @@ impl Publisher {
     fn run(mut self) {
         let began = monotonic();
         let mut refresh_at = began;
+
         loop {
             thread::sleep(TICK);
             let mut outcomes = vec![
@@ -207,10 +212,12 @@ impl Publisher {
                 self.update_contacts()
                     .context("cannot list the validators in the network file"),
             );
+
             let now = monotonic();
             if now < refresh_at {
                 continue;
             }
+
             // `update_contacts` has reported it if the node does not list the validators.
             let mirrors = mirrors::find(&self.client, &self.network).unwrap_or_default();
             outcomes.push(
@@ -221,6 +228,7 @@ impl Publisher {
                 self.render_page(&mirrors)
                     .context("cannot update the status page"),
             );
+
             // A node that is starting refuses requests, so retry quietly at first.
             if now.since_ms(began) >= REFRESH_MS || outcomes.iter().all(Result::is_ok) {
                 refresh_at = now.plus_ms(REFRESH_MS);
@@ -263,6 +271,7 @@ impl Publisher {
         let saved = NetworkFile::read(&path)?;
         saved.check_successor_of(&self.network)?;
         self.publish(saved);
+
         let operators = self.client.call(routes::OPERATORS)?;
         for Mirror { file, .. } in mirrors {
             if should_adopt(file, &self.network, &operators) {
@@ -270,6 +279,7 @@ impl Publisher {
                 self.publish(file.clone());
             }
         }
+
         if let Some(moved) = self.moved_edition(&operators)? {
             replace(&path, &moved.to_json())?;
             self.publish(moved);
@@ -283,6 +293,7 @@ impl Publisher {
             "the last block is {} from this node's clock",
             SpanMs(age_ms)
         );
+
         if !self
             .network
             .description()
@@ -290,6 +301,7 @@ impl Publisher {
         {
             return Ok(());
         }
+
         let proof = checkpoint::operators_proof(&self.client, self.network.genesis())?;
         if let Some(next) =
             self.network
@@ -362,6 +374,7 @@ impl Publisher {
             }
         };
         self.next_proposal = Some(first);
+
         for id in first..first + PROPOSALS_PER_TICK {
             match self.client.proposal(ProposalId(id)) {
                 Err(ClientError::Refused(problem)) if problem.status == 404 => break,
@@ -383,9 +396,11 @@ impl Publisher {
             opened_at,
             ..
         } = detail;
+
         if row.status != ProposalStatus::Active {
             return Ok(());
         }
+
         let key = self.key()?;
         let proposal = Propose {
             title: row.title,
@@ -397,10 +412,12 @@ impl Publisher {
         let Some((node, token)) = SeatToken::candidate(&key, &genesis, &proposal, opened_at) else {
             return Ok(());
         };
+
         // Otherwise a token could replace the key of another validator.
         if row.proposer != Some(self.client.node_account(node)?) {
             return Ok(());
         }
+
         let id = row.proposal;
         // Redeem the token first. A restart then cannot vote again, and overwrite a later vote of
         // the founder.
@@ -411,6 +428,7 @@ impl Publisher {
             return Ok(());
         }
         self.admitted = Some(id);
+
         let vote = Operation::Vote(Vote::new(ProposalId(id), Choice::Yes));
         match Wallet::open(self.client.clone(), key)?.execute(vote, FINAL_TIMEOUT) {
             Ok(_) => note(format_args!(

@@ -34,6 +34,7 @@ pub(super) fn whole(file: &NetworkFile) -> Output {
     let mut out = Output::new(&summary(file));
     let network = file.description();
     let genesis = file.genesis();
+
     heading(&mut out, file);
     field(&mut out, "protocol", network.protocol);
     field(&mut out, "starts", network.starts);
@@ -50,6 +51,7 @@ pub(super) fn whole(file: &NetworkFile) -> Output {
     for (name, url) in &network.pages {
         field(&mut out, "page", format!("{name}: {url}"));
     }
+
     out.line("");
     let founders = power::by_founder(network).into_iter().map(|(name, power)| {
         let [keys, seats, guardians] =
@@ -73,21 +75,24 @@ pub(super) fn whole(file: &NetworkFile) -> Output {
         &[1, 2, 3, 4],
         founders.collect(),
     );
+
     out.line("");
-    let dialled = |address: &String| address.split("/p2p/").next().unwrap_or_default().to_owned();
     let nodes = network.bootstrap.iter();
     let addresses = nodes.flat_map(|node| {
-        node.addresses
-            .iter()
-            .map(|one| vec![node.name.clone(), dialled(one)])
+        node.addresses.iter().map(|address| {
+            let dialled = address.split("/p2p/").next().unwrap_or_default();
+            vec![node.name.clone(), dialled.to_owned()]
+        })
     });
     out.table(&["bootstrap", "address"], &[], addresses.collect());
+
     out.line("");
     let parameters = genesis
         .parameters
         .all()
         .map(|(name, value)| vec![name.to_string(), name.format_value(value)]);
     out.table(&["parameter", "value"], &[1], parameters.collect());
+
     out.line("");
     out.table(
         &["fixed limit", "value"],
@@ -101,6 +106,7 @@ fn heading(out: &mut Output, file: &NetworkFile) {
     let network = file.description();
     let genesis = file.genesis();
     let signers = signers(file);
+
     out.line(format!("{}, edition {}", genesis.chain, network.edition));
     field(out, "fingerprint", file.fingerprint());
     let operators = count(genesis.operators.keys.len(), "operator");
@@ -119,6 +125,7 @@ fn heading(out: &mut Output, file: &NetworkFile) {
         ),
     );
     field(out, "expires", or_dash(network.expiry()));
+
     let names = if signers.is_empty() {
         "none".to_owned()
     } else {

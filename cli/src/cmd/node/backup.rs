@@ -52,12 +52,14 @@ pub(super) fn backup(session: &Session, config_file: &Path, path: &Path) -> Resu
     let genesis = config.genesis()?;
     let passphrase = session.explicit_passphrase()?;
     let identity = NodeIdentity::load(&keys)?;
+
     let has_members = genesis.kind().is_membership_closed();
     let members = if has_members {
         members(&config)
     } else {
         Vec::new()
     };
+
     let store_id_file = config.node.data_dir.join(STORE_ID_FILE);
     let manifest = Manifest {
         data_format: data_format::VERSION,
@@ -74,11 +76,13 @@ pub(super) fn backup(session: &Session, config_file: &Path, path: &Path) -> Resu
                 .all(|member| member.is_self || member.is_temporary),
         config: portable(Layers::new().file(config_file)?, &members)?,
     };
+
     let (files, height) = create_with(path, Access::Owner, |out| {
         let mut archive = ArchiveWriter::new(out, passphrase.as_ref(), &manifest)?;
         let height = add_node(&mut archive, &config, &identity)?;
         Ok((archive.finish()?, height))
     })?;
+
     let is_encrypted = passphrase.is_some();
     let row = json!({ "backup": path.to_string_lossy(), "files": files, "height": height, "encrypted": is_encrypted });
     let mut out = Output::new(&row);
@@ -103,6 +107,7 @@ fn add_node(
 ) -> Result<Height> {
     let dir = &config.node.data_dir;
     archive.add_file(Path::new(GENESIS_FILE), &config.network.genesis)?;
+
     // Files refer to the ledger and to blobs, so copy those later.
     let replacements = spare::replacements(dir)
         .with_context(|| format!("checking the files in {}", dir.display()))?;
@@ -118,16 +123,19 @@ fn add_node(
         replacements,
         unadopted,
     };
+
     selection.add_tree(archive, Path::new(""))?;
     selection.add_replacements(archive)?;
     selection.add_unadopted(archive)?;
     add_store(archive, dir).context("cannot back up the tasks, runs and conversations")?;
+
     // The data directory may be on a full or read-only disk.
     let taken =
         take_image(dir, &dir.join(spare::DIR)).or_else(|_| take_image(dir, &std::env::temp_dir()));
     let (_scratch, image) = taken.context(
         "cannot back up the ledger; restart the node with `mesh30k join`, and try again",
     )?;
+
     if let Some(me) = query::node_of_account(image.state(), &account_of(identity))? {
         selection.add_tree(archive, &Path::new("blobs").join(me.to_string()))?;
     }
@@ -141,6 +149,7 @@ fn add_store(archive: &mut ArchiveWriter<impl Write>, dir: &Path) -> Result<()> 
     let Some(store) = Store::open_read_only(dir)? else {
         return Ok(());
     };
+
     let copy_below = |parent: &Path| -> Result<TempDir> {
         let scratch = scratch_in(parent)?;
         store.back_up_to(scratch.path())?;
@@ -148,6 +157,7 @@ fn add_store(archive: &mut ArchiveWriter<impl Write>, dir: &Path) -> Result<()> 
     };
     // The data directory may be on a full or read-only disk.
     let copy = copy_below(&dir.join(spare::DIR)).or_else(|_| copy_below(&std::env::temp_dir()))?;
+
     let folder = Path::new(mesh30k_store::DIR);
     archive.add_directory(folder)?;
     for entry in fs::read_dir(copy.path().join(folder))? {

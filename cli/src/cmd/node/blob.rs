@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, Result, ensure};
 use clap::{Args, Subcommand};
-use mesh30k_api::blobs::{BlobEviction, BlobPin, BlobRow, MODEL_COPIES, NodeBlobs};
+use mesh30k_api::blobs::{BlobEviction, BlobPin, BlobRow, MODEL_COPIES};
 use mesh30k_api::routes;
 use mesh30k_client::ApiClient;
 use mesh30k_files::Access;
@@ -187,6 +187,7 @@ impl PinArgs {
                 ..BlobPin::default()
             };
         }
+
         pin.is_directory = row.is_directory;
         // The owner's pin outlasts the model for which the node has fetched the blob.
         pin.until_unlisted = None;
@@ -197,12 +198,14 @@ impl PinArgs {
             pin.copies = MODEL_COPIES;
         }
         pin.is_public |= self.public;
+
         for reader in &self.allow {
             match reader.parse::<NodeId>() {
                 Ok(id) => add_once(&mut pin.allowed_nodes, id),
                 Err(_) => add_once(&mut pin.allowed_accounts, session.account(reader)?),
             }
         }
+
         let row = node.pin_blob(&row.blob.hash.to_string(), &pin)?;
         let mut out = Output::new(&row);
         if row.replicas.len() < usize::from(pin.copies) {
@@ -246,6 +249,7 @@ fn put(session: &Session, node: &ApiClient, path: Option<&Path>, pin: PinArgs) -
         Some(path) => node.put_blob_file(path)?,
         None => node.put_blob_stream(&mut io::stdin().lock())?,
     };
+
     let file_name = path
         .and_then(Path::file_name)
         .and_then(|name| name.to_str())
@@ -268,16 +272,19 @@ fn get(
     if output.is_none() {
         require_text("--json needs --out")?;
     }
+
     let row = node.fetch_blob(hash, from)?;
     ensure!(
         row.blob.hash.to_string().starts_with(hash),
         "the node returned blob {} for {hash}",
         row.blob.hash
     );
+
     if let Some(output) = output {
         save(node, &row, output)?;
         return Ok(Output::new(&row));
     }
+
     ensure!(
         !row.is_directory,
         UsageError(format!(
@@ -315,22 +322,20 @@ fn list(session: &Session, node: &ApiClient, all: bool) -> Result<Output> {
         &[1],
         list.blobs.iter().map(cells).collect(),
     );
+
     if !list.other_nodes.is_empty() {
-        let cells = |it: &NodeBlobs| {
+        let rows = list.other_nodes.iter().map(|it| {
             vec![
                 node_name(session, it.node),
                 size(it.cached_bytes),
                 size(it.in_use_bytes),
             ]
-        };
+        });
         out.line("");
-        out.table(
-            &["from node", "cached", "in use"],
-            &[1, 2],
-            list.other_nodes.iter().map(cells).collect(),
-        );
+        out.table(&["from node", "cached", "in use"], &[1, 2], rows.collect());
         out.hint("`mesh30k node blob remove --from NODE` deletes a node's cached blobs.");
     }
+
     out.hint(format_args!(
         "{} of the {} quota are used.",
         size(list.used_bytes),
@@ -357,6 +362,7 @@ fn cells(row: &BlobRow) -> Vec<String> {
         (None, Some(_)) => "pinned".to_owned(),
         (None, None) => "cached".to_owned(),
     };
+
     let pin = row.pin.clone().unwrap_or_default();
     let readers = match pin.allowed_nodes.len() + pin.allowed_accounts.len() {
         _ if pin.is_public => "public".to_owned(),
@@ -365,6 +371,7 @@ fn cells(row: &BlobRow) -> Vec<String> {
         count if pin.listings.is_empty() => format!("{count} allowed"),
         count => format!("buyers, {count} allowed"),
     };
+
     vec![
         row.blob
             .hash

@@ -83,13 +83,16 @@ impl Configure {
 fn set(file: &Path, key: &str, value: &str) -> Result<Output> {
     let text = with_setting(file, &read_text(file, FILE_BYTES_MAX)?, key, value);
     let text = text.map_err(|error| UsageError(error.to_string()))?;
+
     let saved = Layers::new().text(file, &text)?;
     let origin = with_environment(saved.clone())?.origin(key);
     let config = saved.finish()?;
     if key == NATIVE_ALLOW {
         check_consent(&config.native, config.genesis()?.kind())?;
     }
+
     overwrite(file, &text).with_context(|| format!("writing {}", file.display()))?;
+
     if let Origin::Variable(variable) = origin {
         note(format_args!(
             "The variable {variable} overrides this setting."
@@ -102,6 +105,7 @@ fn set(file: &Path, key: &str, value: &str) -> Result<Output> {
              `mesh30k node drain --wait`, restart the node, and run `mesh30k node resume`.",
         );
     }
+
     let row = json!({ "key": key, "value": value, "file": file.to_string_lossy(), "needs_restart": needs_restart });
     let effect = if needs_restart {
         "; it takes effect after a restart"

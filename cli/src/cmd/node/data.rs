@@ -103,11 +103,13 @@ fn list(session: &Session) -> Result<Output> {
         Err(ClientError::Refused(problem)) if matches!(problem.status, 401 | 403) => Vec::new(),
         own => own?,
     };
+
     let offered = members.iter().flat_map(|member| &member.data_sets);
     let mut names: Vec<_> = offered.chain(own.iter().map(|set| &set.name)).collect();
     names.sort();
     names.dedup();
-    let row = |name: &&DirName| {
+
+    let rows = names.iter().map(|name| {
         let hosts = members
             .iter()
             .filter(|member| member.data_sets.contains(name));
@@ -122,16 +124,14 @@ fn list(session: &Session) -> Result<Output> {
             .find(|set| set.name == **name)
             .map(|set| set.dir.display());
         vec![name.to_string(), hosts, or_dash(dir)]
-    };
+    });
+
     let mut out = Output::new(&json!({ "members": members, "own": own }));
-    out.table(
-        &["name", "hosts", "directory here"],
-        &[],
-        names.iter().map(row).collect(),
-    );
+    out.table(&["name", "hosts", "directory here"], &[], rows.collect());
     if names.is_empty() {
         out.hint("To offer a data set, run `mesh30k node data add NAME DIR` on its host.");
     }
+
     let silent: Vec<_> = members
         .iter()
         .filter(|it| !it.has_answered)

@@ -71,6 +71,7 @@ impl Drain {
     pub(super) fn run(self, session: &Session) -> Result<Output> {
         let node = session.client()?.as_owner()?;
         let mut list = node.call(routes::DRAIN_JOBS)?;
+
         let mut shown = None;
         while self.wait && !list.is_drained {
             std::thread::sleep(POLL_EVERY);
@@ -81,12 +82,14 @@ impl Drain {
                 list.is_draining,
                 "the node was resumed before it had drained"
             );
+
             let progress = drain_progress(session, &list);
             if !list.is_drained && shown.as_ref() != Some(&progress) {
                 note(&progress);
                 shown = Some(progress);
             }
         }
+
         let mut out = Output::new(&list).with_line(drain_progress(session, &list));
         out.hint(
             "The node takes no jobs, even after a restart, until you run `mesh30k node resume`.",
@@ -108,6 +111,7 @@ pub(super) fn warn_of_interruption(list: &JobList) {
         .filter(|job| job.state != JobState::Queued)
         .count();
     let results: usize = list.uncollected.iter().map(|results| results.count).sum();
+
     let mut losses = Vec::new();
     if running > 0 {
         losses.push(format!("interrupts {}", count(running, "running job")));
@@ -118,6 +122,7 @@ pub(super) fn warn_of_interruption(list: &JobList) {
             count(results, "uncollected result")
         ));
     }
+
     if !losses.is_empty() {
         let losses = losses.join(" and ");
         note(format_args!(
@@ -153,6 +158,7 @@ fn stop(session: &Session, node: &ApiClient, ids: Vec<u64>) -> Result<Output> {
             job.program
         ));
     }
+
     if !answer.stopped.is_empty() {
         out.hint(format_args!(
             "This node refuses a stopped job for {}. To refuse all jobs, run `mesh30k node drain`.",
@@ -198,6 +204,7 @@ fn drain_progress(session: &Session, list: &JobList) -> String {
     if list.is_drained {
         return "drained: you can stop the node without losing work".to_owned();
     }
+
     let mut awaited = Vec::new();
     let until_unpaused = " (paused until a thaw, or until cores or funds are available)";
     for (state, remark) in [(JobState::Running, ""), (JobState::Paused, until_unpaused)] {
@@ -213,6 +220,7 @@ fn drain_progress(session: &Session, list: &JobList) -> String {
             count(results.count, "result")
         ));
     }
+
     if awaited.is_empty() {
         "draining".to_owned()
     } else {

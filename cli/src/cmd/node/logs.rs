@@ -2,7 +2,6 @@
 
 use anyhow::Result;
 use clap::Args;
-use mesh30k_api::event_log::Change;
 use mesh30k_api::routes;
 
 use crate::output::from_now;
@@ -24,22 +23,19 @@ impl Logs {
         changes.truncate(self.limit.into());
         let mut out = Output::new(&changes);
         let now = session.now()?;
-        let row = |change: Change| {
-            vec![
-                from_now(now, change.at),
-                change.subject,
-                change.state,
-                change.reason,
-            ]
-        };
+
         if changes.is_empty() {
             out.line("nothing has changed since this node started");
         } else {
-            out.table(
-                &["when", "subject", "state", "reason"],
-                &[],
-                changes.into_iter().map(row).collect(),
-            );
+            let rows = changes.into_iter().map(|change| {
+                vec![
+                    from_now(now, change.at),
+                    change.subject,
+                    change.state,
+                    change.reason,
+                ]
+            });
+            out.table(&["when", "subject", "state", "reason"], &[], rows.collect());
         }
         Ok(out)
     }

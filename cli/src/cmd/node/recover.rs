@@ -147,6 +147,7 @@ impl Step {
                 check_new(&path)?;
                 let statement = recovery::state(&node.read()?)?;
                 create(&path, &serde_json::to_string_pretty(&statement)?)?;
+
                 let said = &statement.statement;
                 let mut out = Output::new(&statement);
                 out.line(format!(
@@ -168,6 +169,7 @@ impl Step {
             Self::Apply { file, node } => {
                 let signed: SignedRestart = read(&file)?;
                 let tip = recovery::apply(&node.read()?, &signed)?;
+
                 let Restart { epoch, round, .. } = &signed.command;
                 let mut out =
                     Output::new(&json!({ "height": tip.height, "epoch": epoch, "round": round }));
@@ -196,6 +198,7 @@ impl NodeArgs {
 impl OrderArgs {
     fn run(self) -> Result<Output> {
         check_new(&self.out)?;
+
         let statements = self
             .statements
             .iter()
@@ -204,6 +207,7 @@ impl OrderArgs {
         let keep: Vec<NodeId> = self.keep.iter().copied().map(NodeId).collect();
         let until = TimeMs(wall_ms().saturating_add(self.duration.ms));
         let unsigned = recovery::order(&self.node.read()?, statements, &keep, until)?;
+
         let order = &unsigned.command;
         if order.validators.len() < 4 {
             announce(format!(
@@ -217,6 +221,7 @@ impl OrderArgs {
                 }
             ));
         }
+
         create(&self.out, &serde_json::to_string_pretty(&unsigned)?)?;
         let mut out = Output::new(&unsigned);
         out.lines(describe(order));
@@ -234,17 +239,19 @@ fn sign(session: &Session, file: &Path, key: &str) -> Result<Output> {
     for line in describe(&signed.command) {
         announce(line);
     }
+
     // The founder of a test network has no operator key besides its node's.
-    let is_node_operator = || {
-        session
+    let key = if key == OPERATOR_KEY
+        && !session.is_stored(key)
+        && session
             .public(NODE_KEY)
             .is_ok_and(|own| operators.keys.contains(&own))
-    };
-    let key = if key == OPERATOR_KEY && !session.is_stored(key) && is_node_operator() {
+    {
         NODE_KEY
     } else {
         key
     };
+
     let secret = session.unlock(key)?;
     if !operators.keys.contains(&secret.public()) {
         let base = signed.command.base.height;
@@ -257,10 +264,12 @@ fn sign(session: &Session, file: &Path, key: &str) -> Result<Output> {
     {
         bail!("{} is already signed by {key}", file.display());
     }
+
     signed
         .signatures
         .push(secret.sign(&signed.command.signing_hash())?);
     replace(file, &serde_json::to_string_pretty(&signed)?)?;
+
     let mut out = Output::new(&signed);
     out.line(format!(
         "{} signatures; once there are enough, run on every node: mesh30k node recover apply {}",
@@ -282,6 +291,7 @@ fn describe(order: &Restart) -> [String; 3] {
         .iter()
         .map(|one| one.statement.node.to_string())
         .collect();
+
     [
         format!(
             "chain {} resumes after final block {} ({})",

@@ -37,6 +37,7 @@ pub(super) fn show(session: &Session, config: Option<&Path>) -> Result<Output> {
             }
         }
     };
+
     let mut out = Output::new(&resources);
     let Resources {
         readings,
@@ -44,12 +45,14 @@ pub(super) fn show(session: &Session, config: Option<&Path>) -> Result<Output> {
         offer,
     } = resources;
     section(&mut out, "This machine", machine(&readings));
+
     out.line("");
     section(
         &mut out,
         "The owner's limits for other nodes' jobs",
         allowed(&limits),
     );
+
     out.line("");
     let state = format!("{}: {}", offer.state, offer.reason);
     let slots = offer.slots.to_string();
@@ -94,6 +97,7 @@ fn machine(readings: &Readings) -> Vec<(&'static str, String)> {
             )
         },
     );
+
     let mut rows = vec![
         (
             "cores",
@@ -122,6 +126,7 @@ fn machine(readings: &Readings) -> Vec<(&'static str, String)> {
             battery.unwrap_or_else(|| "none found".to_owned()),
         ),
     ];
+
     for Accelerator { name, memory_mib } in &readings.accelerators {
         let text = match memory_mib {
             Some(mib) => format!("{name}, {}", size(*mib)),

@@ -36,6 +36,7 @@ pub(super) fn rotate(config: &Config, keys: &Path) -> Result<Output> {
     let node = LocalNode::find(config, &identity)?;
     let newest = identity.host_keys().newest();
     let row = node.as_ref().map(LocalNode::row).transpose()?;
+
     // Finish a pending rotation before starting another.
     let is_open = row.is_some_and(|row| !is_done(&row, newest.number()));
     let generation = if is_open {
@@ -49,12 +50,14 @@ pub(super) fn rotate(config: &Config, keys: &Path) -> Result<Output> {
     if let Some(node) = &node {
         node.wait_for(generation.number())?;
     }
+
     let host_key = generation.host().public();
     let rotated = Rotated {
         generation: generation.number(),
         host_key,
         is_in_force: node.is_some(),
     };
+
     let mut out = Output::new(&rotated);
     out.line(if rotated.is_in_force {
         "the new host and agent keys are on the ledger; the old keys are revoked"
@@ -105,6 +108,7 @@ impl LocalNode {
             if is_done(&row, generation) {
                 return Ok(());
             }
+
             match row.state {
                 DutyState::Unpaid => {
                     let sentence = format!(
@@ -125,6 +129,7 @@ impl LocalNode {
                 }
             }
         }
+
         bail!(
             "some new keys are not on the ledger yet; the node will keep submitting them, see \
              `mesh30k status`"

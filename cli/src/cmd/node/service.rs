@@ -67,10 +67,12 @@ impl Service {
             !self.print || self.action == Action::Install,
             UsageError("--print applies only to `install`".into())
         );
+
         let advice = "no node has joined from this machine; run `mesh30k init` or `mesh30k join` \
             first, or pass --dir";
         let folder =
             JoinedNode::folder_or(self.dir.as_deref())?.ok_or_else(|| UsageError(advice.into()))?;
+
         // Every path to a directory must select the same service.
         let folder = NodeDir::at(
             &folder
@@ -82,6 +84,7 @@ impl Service {
             unit::name_of(folder.path()),
             geteuid().is_root() && !self.user,
         )?;
+
         match self.action {
             Action::Install if self.print => {
                 return Ok(Output::text_document(&manager.render(&describe(&folder)?)));
@@ -111,6 +114,7 @@ fn describe(folder: &NodeDir) -> Result<Unit> {
         folder.config_file().exists() && folder.path().join(NETWORK_FILE).exists(),
         UsageError(advice)
     );
+
     let text = |path: &Path| {
         path.to_str()
             .map(str::to_owned)
@@ -131,6 +135,7 @@ fn describe(folder: &NodeDir) -> Result<Unit> {
 fn install(manager: &Manager, folder: &NodeDir) -> Result<()> {
     let text = manager.render(&describe(folder)?);
     let dir = folder.path().display();
+
     // The pid in another machine's lock file would name an unrelated process here.
     claim::check(folder)?;
     check_not_packaged(folder)?;
@@ -139,11 +144,13 @@ fn install(manager: &Manager, folder: &NodeDir) -> Result<()> {
     let advice = "a temporary member cannot become a service; let the machine run \
         `mesh30k join TOKEN` at boot";
     ensure!(!is_temporary, UsageError(advice.into()));
+
     let owner = fs::metadata(folder.path())?.uid();
     let advice = format!(
         "{dir} belongs to the user with id {owner}; run this command as that user, without sudo"
     );
     ensure!(owner == geteuid().as_raw(), UsageError(advice));
+
     let client = client_of(folder)?;
     manager.check_available(folder.path())?;
     if let Some(moved) = claim::take(folder, None)? {
@@ -160,6 +167,7 @@ fn install(manager: &Manager, folder: &NodeDir) -> Result<()> {
         };
         return Err(error);
     }
+
     if let Err(error) = manager.linger() {
         note(format_args!(
             "The node will stop when you log out ({}). To prevent that, run: sudo loginctl \
@@ -167,6 +175,7 @@ fn install(manager: &Manager, folder: &NodeDir) -> Result<()> {
             sentence(&error)
         ));
     }
+
     if previous.as_ref() != Some(&text) || !is_serving(manager, folder) {
         start(manager, folder)?;
     }
@@ -256,6 +265,7 @@ fn report(manager: &Manager, folder: &NodeDir) -> Output {
     let is_installed = file.exists();
     let pid = if is_installed { manager.pid() } else { None };
     let mut out = Output::new(&state(manager, pid));
+
     let packaged = PackagedUnit::of(folder);
     if !is_installed {
         out.line(match packaged {
@@ -271,6 +281,7 @@ fn report(manager: &Manager, folder: &NodeDir) -> Output {
         });
         return out;
     }
+
     out.line(match (pid, folder.holder()) {
         (Some(pid), _) => format!("The service {name} is running as pid {pid}."),
         (None, Some(pid)) => {
@@ -286,6 +297,7 @@ fn report(manager: &Manager, folder: &NodeDir) -> Output {
     out.line(format!("  node  {}", folder.path().display()));
     out.line(format!("  file  {}", file.display()));
     out.line(format!("  log   {}", manager.log_command()));
+
     if let Some(other) = packaged {
         let state = other.state();
         let systemctl = other.systemctl;

@@ -56,6 +56,7 @@ fn exec(restart: Restart, data_dir: &Path) -> Error {
         Ok(program) => program,
         Err(error) => return error.into(),
     };
+
     let mut command = Command::new(program);
     command
         .args(crate::ARGUMENTS.iter().skip(1))
@@ -66,6 +67,7 @@ fn exec(restart: Restart, data_dir: &Path) -> Error {
             .mesh_offset_us
             .map(|offset_us| (OFFSET_VARIABLE, offset_us.to_string())),
     );
+
     flush_log();
     command.exec().into()
 }

@@ -6,7 +6,7 @@ use clap::Subcommand;
 use mesh30k_api::blobs::BlobRefs;
 use mesh30k_api::routes;
 use mesh30k_api::tasks::Prefer;
-use mesh30k_api::tokens::{CallSettings, JobRights, TokenAnswer, TokenRequest, TokenRow};
+use mesh30k_api::tokens::{CallSettings, JobRights, TokenAnswer, TokenRequest};
 use mesh30k_client::ApiClient;
 use mesh30k_ledger::types::{Purpose, Uftns};
 use mesh30k_terminal::count;
@@ -112,6 +112,7 @@ impl Token {
                     member || name.member().is_none(),
                     "the name {name} is reserved for a member; add --member"
                 );
+
                 let jobs = (jobs || member).then_some(JobRights {
                     storage_bytes: storage,
                 });
@@ -164,6 +165,7 @@ fn add(session: &Session, owner: &ApiClient, request: TokenRequest) -> Result<Ou
     if let Some(purpose) = model_calls.purpose {
         note_unattested(owner, None, purpose)?;
     }
+
     let answer = owner.call(routes::CREATE_TOKEN.with(&request))?;
     let mut out = Output::new(&answer);
     if let Some(member) = name.member() {
@@ -177,6 +179,7 @@ fn add(session: &Session, owner: &ApiClient, request: TokenRequest) -> Result<Ou
         ));
         return Ok(out);
     }
+
     let spending = if limit_uftns.is_zero() && !session.members().is_empty() {
         "use the mesh's free agents".to_owned()
     } else {
@@ -191,6 +194,7 @@ fn add(session: &Session, owner: &ApiClient, request: TokenRequest) -> Result<Ou
         "This token can {job_rights}{spending}. It is shown only once."
     ));
     out.line(answer.token);
+
     if jobs.is_some() {
         out.hint(format_args!(
             "Send it to {name}, who runs this once on this machine and pastes the token:"
@@ -205,10 +209,12 @@ fn save(session: &Session, url: &str) -> Result<Output> {
     let client = token.client()?;
     // An empty upload changes nothing, and needs the same rights as a task.
     client.call(routes::PREPARE_UPLOAD.with(&BlobRefs { blobs: Vec::new() }))?;
+
     let path = token.save()?;
     let api = client.base();
     let mut out = Output::new(&serde_json::json!({ "api": api, "file": path.to_string_lossy() }));
     out.line(format!("saved the token for {api} in {}", path.display()));
+
     if session.has_testnet() || JoinedNode::find().is_some() {
         out.note(format_args!(
             "Your own node remains the default. To use the other one, set MESH30K_API={api}"
@@ -222,7 +228,8 @@ fn save(session: &Session, url: &str) -> Result<Output> {
 fn list(session: &Session, owner: &ApiClient) -> Result<Output> {
     let rows = owner.call(routes::TOKENS)?;
     let mut out = Output::new(&rows);
-    let cells = |row: &TokenRow| {
+
+    let cells = rows.iter().map(|row| {
         let jobs = match row.jobs {
             None => "no".to_owned(),
             Some(JobRights {
@@ -232,6 +239,7 @@ fn list(session: &Session, owner: &ApiClient) -> Result<Output> {
                 storage_bytes: Some(bytes),
             }) => format!("yes, {}", units::size(bytes)),
         };
+
         let CallSettings { purpose, prefer } = row.model_calls;
         let [spent, limit] = [row.spent_uftns, row.limit_uftns].map(|amount| amount.to_string());
         vec![
@@ -242,11 +250,12 @@ fn list(session: &Session, owner: &ApiClient) -> Result<Output> {
             or_dash(purpose),
             or_dash(prefer),
         ]
-    };
+    });
+
     out.table(
         &["token", "spent", "limit", "jobs", "purpose", "prefer"],
         &[1, 2],
-        rows.iter().map(cells).collect(),
+        cells.collect(),
     );
     Ok(out)
 }
@@ -273,6 +282,7 @@ fn revoke(session: &Session, owner: &ApiClient, name: AgentName) -> Result<Outpu
     } else {
         name_of_member(session, name).unwrap_or(name)
     };
+
     let answer = owner.call(routes::REVOKE_TOKEN.at(&name))?;
     let mut out =
         Output::new(&answer).with_line(format!("{} is revoked", session.token_label(name)));

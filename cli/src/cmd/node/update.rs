@@ -72,6 +72,7 @@ impl Update {
     pub(crate) fn run(self) -> Result<Output> {
         let url = self.url()?;
         let keys = self.keys()?;
+
         let list = fetch_text(&format!("{url}/SHA256SUMS"), LIST_BYTES_MAX)?;
         let signature = fetch_text(&format!("{url}/SHA256SUMS.minisig"), LIST_BYTES_MAX)?;
         let release = Release::verify(
@@ -81,6 +82,7 @@ impl Update {
             format!("{ARCH}-{OS}"),
             TimeMs(wall_ms()),
         )?;
+
         let newest = release.version();
         let outcome = match newest.cmp_precedence(&Version::parse(VERSION)?) {
             Ordering::Less => bail!(
@@ -91,6 +93,7 @@ impl Update {
             Ordering::Greater if self.check => Outcome::Available,
             Ordering::Greater => install(url, &release)?,
         };
+
         let text = outcome.text(newest);
         let newest = newest.to_string();
         let mut out = Output::lazy(move || {
@@ -122,13 +125,15 @@ impl Update {
             let none = "this build has no release key; pass the publisher's key with --public-key";
             return Err(UsageError(none.into()));
         }
-        let wrong = |key| {
-            UsageError(format!(
-                "`{key}` is not a public key; pass the second line of minisign.pub"
-            ))
-        };
+
         keys.into_iter()
-            .map(|key| PublicKey::from_base64(key).map_err(|_| wrong(key)))
+            .map(|key| {
+                PublicKey::from_base64(key).map_err(|_| {
+                    UsageError(format!(
+                        "`{key}` is not a public key; pass the second line of minisign.pub"
+                    ))
+                })
+            })
             .collect()
     }
 }
@@ -178,6 +183,7 @@ fn install(url: &str, release: &Release) -> Result<Outcome> {
             })?;
         return Ok(Outcome::Downloaded { path });
     }
+
     Swap::begin(&program)?.complete(&download(url, release, ARCHIVE)?, release.version())?;
     Ok(Outcome::Installed { path: program })
 }

@@ -19,15 +19,16 @@ pub(super) fn run(session: &Session, name: Option<&str>) -> Result<Output> {
             Catalog::offline()
         }
     };
+
     let Some(name) = name else {
         return Ok(list(&catalog));
     };
-    let unknown = || {
+
+    let action = catalog.action(name).ok_or_else(|| {
         UsageError(format!(
             "there is no action `{name}`; see `mesh30k plan actions`"
         ))
-    };
-    let action = catalog.action(name).ok_or_else(unknown)?;
+    })?;
     let mut out = Output::new(action);
     out.lines(describe(action, &catalog).lines());
     Ok(out)
@@ -71,9 +72,11 @@ fn describe(action: &Action, catalog: &Catalog) -> Page {
     for effect in &action.effects {
         field("effect", effect);
     }
+
     if let Some(entry) = catalog.denial(action) {
         field("denied", &format!("by `{entry}` in the node's policy"));
     }
+
     let parameters = action.parameters.iter().map(|it| {
         let required = if it.is_required { ", required" } else { "" };
         let constant = if it.is_constant { ", constant" } else { "" };

@@ -125,6 +125,7 @@ impl Approve {
         let every = self.schedule.every.clone();
         let is_hash =
             (1..=64).contains(&target.len()) && target.bytes().all(|byte| byte.is_ascii_hexdigit());
+
         // An assistant that may create files must not replace its proposal with a file that is
         // named like the hash.
         if !is_hash
@@ -141,6 +142,7 @@ impl Approve {
             );
             return PlanFile::read(Path::new(target))?.store(session, every, is_approval_enough);
         }
+
         ensure!(
             every.is_none(),
             UsageError("a hash already includes the schedule; use --cron with a file".into())
@@ -165,6 +167,7 @@ impl Approve {
             page.entry("  changed   ", &changes);
         }
         let review = page.lines().iter().map(String::as_str).chain([""]);
+
         if self.yes {
             let mut out = Output::empty();
             for text in review {
@@ -189,6 +192,7 @@ impl Approve {
                 ));
             }
         }
+
         let request = ApproveRequest {
             budget_uftns: self.budget,
             valid_ms: self.expires.map(|span| span.ms),
@@ -217,6 +221,7 @@ impl Approve {
             .expires
             .map(|span| format!(" --expires {}s", span.ms.div_ceil(1_000)))
             .unwrap_or_default();
+
         RefusedError(format!(
             "the plan is not approved, and there is no terminal to ask on. Pass --yes, or run this \
              in a terminal:\n\
@@ -253,6 +258,7 @@ fn changes(client: &ApiClient, new: &PlanDetail) -> Option<String> {
         .iter()
         .find(|it| it.approval.is_some() && it.name == plan.name && it.folder == plan.folder)?;
     let old = client.call(routes::PLAN.at(&row.hash)).ok()?;
+
     let mut changed = Vec::new();
     if old.source != new.source {
         changed.push("the source".to_owned());
@@ -267,6 +273,7 @@ fn changes(client: &ApiClient, new: &PlanDetail) -> Option<String> {
             .any(|it| it.path == input.path && it.hash == input.hash)
     });
     changed.extend(inputs.map(|input| format!("the input {}", input.path)));
+
     let hash = abbreviated(&row.hash);
     (!changed.is_empty())
         .then(|| format!("{} (since the approved version {hash})", changed.join(", ")))
@@ -279,6 +286,7 @@ impl Start {
         let detail = terms.load(session, terms.budget.is_none() && terms.expires.is_none())?;
         // The node checks the arguments too, but only after the approval.
         bind(&detail.parameters, &arguments).map_err(|error| UsageError(error.to_string()))?;
+
         let client = session.home_node()?;
         let plan = &detail.plan;
         if !terms.is_granted(plan) {
@@ -294,11 +302,13 @@ impl Start {
         if let Some(purpose) = detail.purpose {
             payer::note_unattested(&client, None, purpose)?;
         }
+
         let start = routes::RUN_PLAN.at(&plan.hash).with(&StartRequest {
             arguments,
             is_trial: self.trial,
         });
         let started = client.call_within(start, SNAPSHOT_TIMEOUT)?;
+
         let mut out = Output::new(&started);
         match &started.run {
             Some(run) if !self.detach => return Follower::new(client, run).follow(),
@@ -334,6 +344,7 @@ pub(super) fn revoke(session: &Session, target: &str) -> Result<Output> {
             .iter()
             .filter(|it| it.approval.is_some() || it.proposed_by.is_some() || it.may_run),
     )?;
+
     let mut out = Output::new(&revoked);
     if revoked.is_empty() {
         out.line(format!("{target} has no approval and no schedule"));

@@ -35,6 +35,7 @@ impl RunArguments {
             from_stdin <= 1,
             UsageError("only one argument can come from stdin; use files for the others".into())
         );
+
         let mut given = self.values.clone();
         for (name, file) in &self.value_files {
             let path = Path::new(if file == STDIN {
@@ -47,6 +48,7 @@ impl RunArguments {
                 files::read_text(path, ARGUMENT_BYTES_MAX as u64)?,
             ));
         }
+
         let mut arguments = BTreeMap::new();
         for (name, value) in given {
             ensure!(

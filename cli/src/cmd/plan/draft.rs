@@ -76,14 +76,16 @@ impl Draft {
             .take()
             .map(|run| self.inherit(&session.home_node()?, &run, &folder))
             .transpose()?;
-        let no_request = || {
-            UsageError("the run's plan does not start with a comment; say what it should do".into())
-        };
+
         let request = self
             .request
             .take()
             .or_else(|| replaced.as_ref()?.request())
-            .ok_or_else(no_request)?;
+            .ok_or_else(|| {
+                UsageError(
+                    "the run's plan does not start with a comment; say what it should do".into(),
+                )
+            })?;
         let request = bounded("the request", &request)?;
         if self.with.len() > FILES_MAX {
             let count = self.with.len();
@@ -91,6 +93,7 @@ impl Draft {
                 "there are {count} files, but the limit is {FILES_MAX}; name fewer with --with"
             )));
         }
+
         let node = Checker {
             client: session.home_node()?.with_new_timeout(SNAPSHOT_TIMEOUT),
             folder,
@@ -100,6 +103,8 @@ impl Draft {
             .iter()
             .map(|path| node.file(path))
             .collect::<Result<Vec<_>>>()?;
+
+        // Tell the user what leaves this machine, before it is sent.
         let model = self.model;
         let recipient = recipient(session, &node.client, &model)?;
         let shown: Vec<_> = files
@@ -120,6 +125,7 @@ impl Draft {
         note(format_args!(
             "Sending the request{history}{heads} to {recipient}."
         ));
+
         let catalog = node.client.call(routes::PLAN_CATALOG)?;
         let described = described_agents(&node.client)?;
         if !described.is_empty() {
@@ -136,6 +142,7 @@ impl Draft {
             Some(run) => Drafter::replacing(brief, run),
             None => Drafter::new(brief),
         };
+
         let mut next =
             drafter.on_reply(&complete(session, &node.client, &drafter.request(&model))?);
         loop {
@@ -177,6 +184,7 @@ impl Draft {
                 run.state
             ))),
         };
+
         let PlanDetail {
             plan,
             source,
@@ -189,6 +197,7 @@ impl Draft {
                 plan.folder.display()
             )));
         }
+
         if self.with.is_empty() {
             self.with = inputs
                 .into_iter()
@@ -197,6 +206,7 @@ impl Draft {
                 .collect();
         }
         self.budget.get_or_insert(plan.budget_uftns);
+
         Ok(FailedRun {
             id: run.id,
             source,
@@ -218,6 +228,7 @@ impl Checker {
             .collect::<PathBuf>()
             .display()
             .to_string();
+
         let refuse = |reason: &str| UsageError(format!("cannot use {}: {reason}", given.display()));
         if let Some(error) = self
             .errors(&format!("file.read(path={});", quote(&path)))?
@@ -230,6 +241,7 @@ impl Checker {
                 "it is not a regular file; name each file with --with"
             ));
         }
+
         let mut start = Vec::new();
         let read =
             File::open(given).and_then(|file| file.take(START_BYTES).read_to_end(&mut start));
@@ -294,6 +306,7 @@ fn described_agents(client: &ApiClient) -> Result<BTreeMap<String, DescribedAgen
         .filter(|row| row.is_present && row.takes_calls() && row.tools == 0);
     let mut candidates =
         Vec::from_iter(callable.map(|row| (Some(row.name), row.description, row.input_schema)));
+
     if client.status()?.kind.is_membership_closed() {
         for skill in [Skill::Run, Skill::Review] {
             let search = AgentSearch {
@@ -317,6 +330,7 @@ fn described_agents(client: &ApiClient) -> Result<BTreeMap<String, DescribedAgen
             }
         }
     }
+
     let mut described = BTreeMap::new();
     for (name, description, input_schema) in candidates {
         if let Some((name, description)) = name.zip(description) {
@@ -334,6 +348,7 @@ fn recipient(session: &Session, client: &ApiClient, model: &str) -> Result<Strin
     let status = client.status()?;
     let mut servers = client.call(routes::MODEL_SERVERS)?;
     servers.retain(|row| row.model.may_chat());
+
     if model == AUTO {
         if servers.is_empty() {
             bail!(
@@ -348,6 +363,7 @@ fn recipient(session: &Session, client: &ApiClient, model: &str) -> Result<Strin
         };
         return Ok(format!("the best model {scope}"));
     }
+
     let rows = servers
         .iter()
         .filter(|row| row.model.id == model || row.name.as_str() == model);
@@ -381,6 +397,7 @@ fn complete(session: &Session, client: &ApiClient, body: &Value) -> Result<Strin
         .http_status_as_error(false)
         .build()
         .new_agent();
+
     let request = agent.post(format!("{}{}", client.base(), routes::CHAT.path()));
     let response = request
         .header("authorization", format!("Bearer {}", client.token()?))
@@ -388,6 +405,7 @@ fn complete(session: &Session, client: &ApiClient, body: &Value) -> Result<Strin
     let reply: Value = response
         .and_then(|mut it| it.body_mut().read_json())
         .context("the model did not answer")?;
+
     if let Some(message) = reply["error"]["message"].as_str() {
         // The error of a model server is passed on unchanged, so it has no code.
         let code = serde_json::from_value(reply["error"]["failure_code"].clone())
@@ -397,6 +415,7 @@ fn complete(session: &Session, client: &ApiClient, body: &Value) -> Result<Strin
             format!("the model did not answer: {message:.500}")
         ));
     }
+
     if let Some((model, host)) = reply["mesh30k"][AUTO]["model"]
         .as_str()
         .zip(reply["mesh30k"]["host"].as_u64())
@@ -413,6 +432,7 @@ fn complete(session: &Session, client: &ApiClient, body: &Value) -> Result<Strin
             price(Uftns(cost))
         ));
     }
+
     let mut completion = Completion::default();
     completion.read(&reply.into());
     Ok(completion.text().to_owned())
@@ -436,6 +456,7 @@ fn ask(question: &str) -> Result<String> {
     if !io::stdin().is_terminal() {
         return Err(unanswered());
     }
+
     note(format_args!("The model asks: {question}"));
     let mut answer = String::new();
     mesh30k_terminal::prompt("> ");
@@ -477,6 +498,7 @@ fn present(
              raise --max-cost"
         );
     }
+
     let mut out = Output::new(&json!({ "source": source, "simulation": simulation }));
     out.lines(source.lines());
     for warning in &simulation.warnings {

@@ -75,6 +75,7 @@ impl Follower {
             self.reason.clone_from(&detail.run.reason);
             explanation(&detail.run).note();
         }
+
         self.shown
             .retain(|id| detail.questions.iter().any(|question| question.id == *id));
         for question in &detail.questions {
@@ -86,6 +87,7 @@ impl Follower {
                 note(questions::advice(&detail.run, question));
             }
         }
+
         if io::stderr().is_terminal() {
             let line = Tone::Plain.of(progress(detail)).fold(columns().max(20) - 1);
             prompt(&line.first().map(ToString::to_string).unwrap_or_default());
@@ -107,11 +109,13 @@ impl Follower {
         let has_result = run.state == RunState::Done
             && run.reason.is_none()
             && plan.as_ref().is_none_or(|plan| has_result(plan, detail));
+
         let held = held_writes(&self.client, run)?;
         let mut out = self.report(detail, held.as_deref(), has_result)?;
         if has_result {
             write_result(&mut out, &self.client, output_of(run, None));
         }
+
         let mut page = Page::new();
         let folder = plan.map(|it| it.plan.folder).unwrap_or_default();
         for path in &detail.written {
@@ -123,6 +127,7 @@ impl Follower {
         for text in page.lines() {
             out.hint(text);
         }
+
         out.hint(bill(run));
         for text in explanation(run).lines() {
             out.hint(text);
@@ -132,6 +137,7 @@ impl Follower {
                 "Nothing has been written. Next: mesh30k plan apply {short}"
             ));
         }
+
         let code = match run.state {
             RunState::Failed => {
                 out.note("If the plan is wrong, edit it and run it again.");
@@ -237,6 +243,7 @@ pub(super) fn bill(run: &RunRow) -> String {
     } else {
         format!("is {}", run.state)
     };
+
     let calls = count(run.calls_done as usize, "call");
     let cost = price(run.cost_uftns);
     let carbon = carbon(run.carbon_ug);

@@ -28,17 +28,19 @@ pub(super) fn list(session: &Session, is_all: bool) -> Result<Output> {
     if plans.is_empty() && runs.is_empty() {
         out.hint("This node has no plans. Start with `mesh30k plan examples`.");
     }
+
     let mut page = Page::new();
     let mut seen = BTreeSet::new();
-    let is_new = |plan: &&PlanRow| {
-        seen.insert((plan.folder.clone(), plan.name.clone()))
-            && runs.iter().all(|run| run.plan != plan.hash)
-    };
-    let current: Vec<&PlanRow> = if is_all {
-        plans.iter().collect()
-    } else {
-        plans.iter().filter(is_new).collect()
-    };
+    // Without `--all`, list one version of each plan, and only if it has not run yet.
+    let current: Vec<&PlanRow> = plans
+        .iter()
+        .filter(|plan| {
+            is_all
+                || (seen.insert((plan.folder.clone(), plan.name.clone()))
+                    && runs.iter().all(|run| run.plan != plan.hash))
+        })
+        .collect();
+
     for (title, may_run) in [("Waiting for approval", false), ("Ready to run", true)] {
         let rows = current
             .iter()
@@ -50,6 +52,7 @@ pub(super) fn list(session: &Session, is_all: bool) -> Result<Output> {
             rows.map(|plan| plan_row(plan)).collect(),
         );
     }
+
     let scheduled = plans.iter().filter(|plan| is_scheduled(plan));
     section(
         &mut page,
@@ -60,13 +63,16 @@ pub(super) fn list(session: &Session, is_all: bool) -> Result<Output> {
     for plan in scheduled {
         remark(&mut page, &abbreviated(&plan.hash), plan.problem.as_deref());
     }
+
     let mut finished = 0;
-    let is_listed = |run: &&RunRow| {
+    let mut listed = Vec::new();
+    for run in &runs {
         let is_finished = matches!(run.state, RunState::Done | RunState::Cancelled);
         finished += usize::from(is_finished);
-        is_all || !is_finished || finished <= FINISHED_RUNS_MAX
-    };
-    let listed: Vec<&RunRow> = runs.iter().filter(is_listed).collect();
+        if is_all || !is_finished || finished <= FINISHED_RUNS_MAX {
+            listed.push(run);
+        }
+    }
     let rows = listed.iter().copied().map(run_row).collect();
     section(
         &mut page,
@@ -77,6 +83,7 @@ pub(super) fn list(session: &Session, is_all: bool) -> Result<Output> {
     for run in &listed {
         remark(&mut page, &run.id.short(), run.reason.as_deref());
     }
+
     out.lines(page.lines());
     Ok(out)
 }
@@ -154,10 +161,12 @@ pub(super) fn show(session: &Session, target: Option<&str>) -> Result<Output> {
         .or(runs.first().map(|run| run.plan));
     let hash = hash.context("this node has no plans; start with `mesh30k plan examples`")?;
     let plan = client.call(routes::PLAN.at(&hash))?;
+
     let run = runs.iter().find(|run| run.plan == hash);
     let run: Option<RunDetail> = run
         .map(|run| client.call(routes::RUN.at(&run.id)))
         .transpose()?;
+
     let mut shown = serde_json::to_value(&plan)?;
     shown["run"] = serde_json::to_value(&run)?;
     let mut out = Output::new(&shown);
@@ -166,6 +175,7 @@ pub(super) fn show(session: &Session, target: Option<&str>) -> Result<Output> {
         out.lines(page.lines());
         return Ok(out);
     };
+
     page.heading(&bill(&run.run));
     if let Some(reason) = &run.run.reason {
         page.entry("  ", reason);
@@ -182,12 +192,14 @@ pub(super) fn show(session: &Session, target: Option<&str>) -> Result<Output> {
         &[1, 2, 3, 4],
         rows.collect(),
     );
+
     for path in &run.written {
         page.entry("  wrote ", &located(&plan.plan.folder, path));
     }
     if let Some(writes) = held_writes(&client, &run.run)? {
         preview(&mut page, &run.run, &writes, true);
     }
+
     if !run.models.is_empty() {
         let rows = run.models.iter().map(
             |StepModel {
@@ -206,6 +218,7 @@ pub(super) fn show(session: &Session, target: Option<&str>) -> Result<Output> {
         page.heading("Models that have answered");
         page.table(&["step", "model", "member", "calls"], &[3], rows.collect());
     }
+
     out.lines(page.lines());
     for question in &run.questions {
         out.lines(questions::page(question).lines());

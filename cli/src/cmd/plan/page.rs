@@ -119,6 +119,7 @@ pub(super) fn copy_bytes(out: &mut Output, mut content: impl Read) -> Result<()>
             copied => copied.context("cannot copy the result to stdout"),
         };
     }
+
     let mut bytes = Vec::new();
     content
         .take(SHOWN_BYTES_MAX)
@@ -128,6 +129,7 @@ pub(super) fn copy_bytes(out: &mut Output, mut content: impl Read) -> Result<()>
     if bytes.last().is_some_and(|last| *last != b'\n') {
         out.line("");
     }
+
     if bytes.len() as u64 == SHOWN_BYTES_MAX {
         out.hint(
             "A terminal shows only the first MiB. Redirect `mesh30k plan result` to a file to get \

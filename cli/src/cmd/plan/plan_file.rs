@@ -104,6 +104,7 @@ impl PlanFile {
         if !answer.errors.is_empty() {
             return Err(self.rejection(answer.errors));
         }
+
         let mut out = Output::new(&answer);
         let mut page = Page::new();
         for step in &answer.steps {
@@ -112,6 +113,7 @@ impl PlanFile {
             page.entry(&format!("{:>4} {mark} {indent}", step.line), &step.text);
         }
         out.lines(page.lines());
+
         let implied = match answer.steps.iter().filter(|step| step.is_implied).count() {
             0 => String::new(),
             implied => format!(", {implied} implied (+)"),
@@ -184,6 +186,7 @@ impl Format {
         let file = PlanFile::read(&self.file)?;
         let plan =
             syntax::Plan::parse(&file.source).map_err(|error| file.rejection(vec![error]))?;
+
         let was_json = file.source.trim_start().starts_with('{');
         let is_json = self.to.map_or(was_json, |form| form == Form::Json);
         let text = format!(
@@ -195,10 +198,12 @@ impl Format {
             }
             .trim_end()
         );
+
         if self.write {
             files::replace(&self.file, &text)?;
             return Ok(Output::empty());
         }
+
         let mut out = if self.to.is_some() && !is_json {
             Output::new(&text)
         } else {

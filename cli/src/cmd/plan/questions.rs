@@ -53,6 +53,7 @@ impl Answer {
         let Some(answer) = self.answer else {
             return ask_all(&client, detail);
         };
+
         let question = match (self.question, &detail.questions[..]) {
             (Some(question), _) => question,
             (None, [only]) => only.id.clone(),
@@ -72,6 +73,7 @@ impl Answer {
                 )));
             }
         };
+
         let run = send(&client, &id, question, answer)?;
         let mut out = Output::new(&run);
         out.line(format!("run {} has your answer", id.short()));
@@ -93,6 +95,7 @@ fn ask_all(client: &ApiClient, mut detail: RunDetail) -> Result<Output> {
     while detail.questions.is_empty() && detail.run.state == RunState::Running {
         detail = next_change(client, &detail.run)?;
     }
+
     let mut out = Output::new(&detail.questions);
     if detail.questions.is_empty() {
         out.hint(format_args!(
@@ -101,6 +104,7 @@ fn ask_all(client: &ApiClient, mut detail: RunDetail) -> Result<Output> {
             detail.run.state
         ));
     }
+
     let client = client.clone();
     out.lazy_text(move |out| {
         let mut prompter = Prompter::new();
@@ -167,6 +171,7 @@ impl Prompter {
                 &choices
             }
         ));
+
         loop {
             match self
                 .pending

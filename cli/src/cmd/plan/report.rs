@@ -64,6 +64,7 @@ pub(super) fn render(detail: &PlanDetail, budget: Option<Uftns>, purpose: Purpos
             proposed_files(&mut page, &detail.plan.folder, input);
         }
     }
+
     if !detail.parameters.is_empty() {
         page.list(
             "Parameters (one approval covers all their values)",
@@ -76,6 +77,7 @@ pub(super) fn render(detail: &PlanDetail, budget: Option<Uftns>, purpose: Purpos
         files(&mut page, detail, simulation, is_full);
         consequences(&mut page, simulation);
     }
+
     summary(&mut page, detail, budget);
     page
 }
@@ -123,6 +125,7 @@ fn proposed_files(page: &mut Page, folder: &Path, input: &InputRow) {
         let Some(text) = visit(folder, &path, &mut open).transpose() else {
             continue;
         };
+
         page.heading("Proposed file");
         page.entry("  ", &path.to_string_lossy());
         match text {
@@ -130,6 +133,7 @@ fn proposed_files(page: &mut Page, folder: &Path, input: &InputRow) {
             Err(error) => page.entry("  NOT SHOWN: ", &error.to_string()),
         }
     }
+
     if !open.is_empty() {
         page.entry(
             "  NOT SHOWN: ",
@@ -189,12 +193,14 @@ fn steps(page: &mut Page, detail: &PlanDetail, simulation: &Simulation) {
             cost,
         ]
     });
+
     page.heading("Steps");
     page.table(
         &["step", "action", "calls", "time", "cost"],
         &[2, 3, 4],
         rows.collect(),
     );
+
     if simulation.steps.iter().any(|step| step.calls.is_none()) {
         page.entry(
             "  ",
@@ -237,6 +243,7 @@ fn files(page: &mut Page, detail: &PlanDetail, simulation: &Simulation, is_full:
         };
         page.entry("  reads    ", &format!("{} ({state}{binding})", input.path));
     }
+
     for write in &simulation.writes {
         file_write(page, write, &hash, is_full);
     }
@@ -262,6 +269,7 @@ pub(super) fn file_write(page: &mut Page, write: &FileWrite, id: &str, is_full: 
         Some(_) => "",
     };
     page.entry(lead, &format!("{}{remark}", write.path));
+
     let diff = write.diff.as_deref().unwrap_or_default();
     let diff_lines_max = match (is_full, write.exists) {
         (true, _) => usize::MAX,
@@ -307,6 +315,7 @@ fn consequences(page: &mut Page, simulation: &Simulation) {
         disclosures(&simulation.disclosures),
         "none",
     );
+
     for (title, texts) in [
         ("Failures", &simulation.failures),
         ("Warnings", &simulation.warnings),
@@ -323,6 +332,7 @@ fn disclosures(all: &[Disclosure]) -> impl Iterator<Item = String> {
     for it in all {
         groups.entry((&it.to, &it.sources)).or_default().push(it);
     }
+
     groups.into_iter().map(|((to, sources), group)| {
         let named: Vec<_> = group
             .iter()
@@ -334,6 +344,7 @@ fn disclosures(all: &[Disclosure]) -> impl Iterator<Item = String> {
             (_, 0) => "send".to_owned(),
             (_, more) => format!("and {} send", count(more, "more step")),
         };
+
         let bytes = group
             .iter()
             .try_fold(0_u64, |sum, it| Some(sum.saturating_add(it.bytes?)));
@@ -365,6 +376,7 @@ fn summary(page: &mut Page, detail: &PlanDetail, budget: Option<Uftns>) {
         );
     }
     field("folder", &plan.folder.to_string_lossy());
+
     if let Some(schedule) = &plan.schedule {
         let next = match plan.next_run {
             Some(next) => format!("next run {}", utc(next)),
@@ -379,6 +391,7 @@ fn summary(page: &mut Page, detail: &PlanDetail, budget: Option<Uftns>) {
     if let Some(purpose) = detail.purpose {
         field("purpose", &purpose.to_string());
     }
+
     match &detail.simulation {
         Some(simulation) => field("estimate", &amounts(simulation.total).join(", ")),
         None => field("estimate", "none, because the plan has not been simulated"),
@@ -393,6 +406,7 @@ fn summary(page: &mut Page, detail: &PlanDetail, budget: Option<Uftns>) {
             "can change what the plan does without a new approval; read the warnings above",
         );
     }
+
     field(
         "budget",
         &format!("{} per run", budget.unwrap_or(plan.budget_uftns)),
@@ -410,6 +424,7 @@ fn summary(page: &mut Page, detail: &PlanDetail, budget: Option<Uftns>) {
         (None, false) => field("approval", "needed"),
     }
     field("hash", &plan.hash.to_string());
+
     if let Some([first, others @ ..]) = detail.simulation.as_ref().map(|it| &it.failures[..]) {
         let cut = if first.chars().count() > FAILURE_CHARS_MAX {
             "…"

@@ -25,6 +25,7 @@ pub(super) fn wait(session: &Session, target: Option<&str>) -> Result<Output> {
 pub(super) fn logs(session: &Session, target: Option<&str>) -> Result<Output> {
     let client = session.home_node()?;
     let id = latest_run(&client, target)?.id;
+
     let mut last = (0, id);
     loop {
         let entries = client.call(
@@ -41,6 +42,7 @@ pub(super) fn logs(session: &Session, target: Option<&str>) -> Result<Output> {
             ));
             return Ok(Output::empty());
         }
+
         for entry in &entries {
             last = verified(entry, last)?;
             let at = jiff::Timestamp::from_millisecond(entry.at.0.try_into()?)?;
@@ -111,6 +113,7 @@ pub(super) fn cancel(session: &Session, target: &str) -> Result<Output> {
         &client,
         before.plans.iter().filter(|plan| is_scheduled(plan)),
     )?;
+
     let mut cancelled: Vec<RunRow> = Vec::new();
     for run in Selection::find(&client, Some(target))?.runs {
         // The output also lists the runs that the revocation has cancelled.
@@ -122,6 +125,7 @@ pub(super) fn cancel(session: &Session, target: &str) -> Result<Output> {
             cancelled.push(client.call(routes::CANCEL_RUN.at(&run.id))?);
         }
     }
+
     let mut out = Output::new(&json!({"schedules": stopped, "runs": cancelled}));
     for plan in &stopped {
         out.line(format!(

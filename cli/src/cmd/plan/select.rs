@@ -52,17 +52,18 @@ impl Selection {
     }
 
     fn named(mut self, target: &str) -> Result<Self> {
-        let matches = |hash: &Hash| {
-            !target.is_empty() && hash.to_string().starts_with(&target.to_ascii_lowercase())
-        };
+        let prefix = target.to_ascii_lowercase();
         let ids = self
             .plans
             .iter()
             .map(|plan| plan.hash)
             .chain(self.runs.iter().map(|run| run.id));
-        let ids: Vec<Hash> = ids.filter(matches).collect();
+        let ids: Vec<Hash> = ids
+            .filter(|id| !prefix.is_empty() && id.to_string().starts_with(&prefix))
+            .collect();
         let is_name = self.plans.iter().any(|it| it.name == target)
             || self.runs.iter().any(|it| it.name == target);
+
         match ids[..] {
             // A token chooses the names of its plans, so a name must not take the place of a
             // printed id.

@@ -106,6 +106,7 @@ fn parse_line(line: &[u8]) -> Result<Entry, LineError> {
     if json["choices"] != Value::Null {
         return Err(LineError::SeparateChoices);
     }
+
     let text = [&json, &json["question"], &json["prompt"]]
         .into_iter()
         .find_map(Value::as_str);
@@ -129,6 +130,7 @@ fn parse_line(line: &[u8]) -> Result<Entry, LineError> {
         }
         (None, None) => return Err(LineError::NoQuestion),
     };
+
     let known_answers = match &json["answer"] {
         Value::Array(answers) => answers.iter().filter_map(answer_text).collect(),
         answer => answer_text(answer).into_iter().collect(),

@@ -77,6 +77,8 @@ impl RequestArgs {
     ) -> RequestBody {
         let own = json!({ "prefer": self.prefer, "purpose": self.purpose, "max_cost_uftns": self.max_cost });
         let mut options = RequestBody::default();
+
+        // Later layers override earlier ones.
         for layer in [request.value("mesh30k"), own, more_options] {
             for (name, value) in layer
                 .as_object()
@@ -87,6 +89,7 @@ impl RequestArgs {
                 options.set(name, value);
             }
         }
+
         if let Some(max_tokens) = self
             .max_tokens
             .filter(|_| request.raw("max_tokens").is_none())
@@ -188,6 +191,7 @@ impl Pool {
                 .map(|row| row.slots)
                 .sum::<u32>()
         };
+
         // The gateway chooses the models, and each of them may get every question.
         let slots = match virtual_model(model) {
             Some(_) => self

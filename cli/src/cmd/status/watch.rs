@@ -44,15 +44,18 @@ pub(super) fn run(session: &Session) -> Result<Output> {
     let refusal = "--watch requires a terminal; for text or JSON use `mesh30k status`";
     require_text(refusal)?;
     ensure!(io::stdout().is_terminal(), UsageError(refusal.into()));
+
     let client = session.client()?;
     let session = session.clone();
     let (news, inputs) = sync_channel(INPUTS_MAX);
     on_signal(news.clone(), Input::Quit)?;
+
     // This also installs a panic hook that restores the terminal.
     let mut terminal = ratatui::try_init().context("initialising the terminal")?;
     let keys = news.clone();
     thread::spawn(move || read_keys(&keys));
     thread::spawn(move || follow(&session, client, &news));
+
     let shown = show(&mut terminal, &inputs);
     shown
         .and(ratatui::try_restore())
@@ -121,6 +124,7 @@ fn follow(session: &Session, mut client: ApiClient, inputs: &SyncSender<Input>) 
                 tell(Input::Lost(error));
             }
         });
+
         thread::sleep(TICK);
         // The node may have restarted on another port.
         let found = session

@@ -27,6 +27,7 @@ pub(super) fn find(
         let output_dir = task.output_dir.as_deref().map(Path::new);
         let output_dir =
             output_dir.filter(|dir| Some(*dir) != task.work_dir.as_deref().map(Path::new));
+
         for path in read_now {
             let shown = path.display();
             let absolute = path::absolute(path)?;
@@ -40,6 +41,7 @@ pub(super) fn find(
                 "hint: {shown} is read now, so the tasks of --after cannot change it"
             ));
         }
+
         if task.state.has_ended() && task.outcome() != TaskState::Done {
             notices.insert(format!(
                 "warning: task {id} has not succeeded, so this task is cancelled at once"
@@ -52,6 +54,7 @@ pub(super) fn find(
                 "warning: task {id} ran in {dir}, so its files keep their paths relative to that"
             ));
         }
+
         if task.outputs != Outputs::Project {
             let dir = inherited_out_dir(task.output_dir.as_deref(), task.work_dir.as_deref());
             notices.insert(format!("a job finds the out/ of task {id} in ./{dir}"));
@@ -61,10 +64,12 @@ pub(super) fn find(
                  --out"
             ));
         }
+
         if !ids.contains(&task.id) {
             ids.push(task.id);
         }
     }
+
     for notice in notices {
         note(notice);
     }

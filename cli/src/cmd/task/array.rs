@@ -32,6 +32,7 @@ impl FromStr for Array {
         let mut seen = BTreeSet::new();
         let mut indices = Vec::new();
         for item in text.split(',').map(str::trim) {
+            // A leading zero sets the width to which the item's indices are padded.
             let width = if item.starts_with('0') {
                 item.bytes().take_while(u8::is_ascii_digit).count()
             } else {
@@ -41,6 +42,7 @@ impl FromStr for Array {
                 Some(range) if width <= DIGITS_MAX => range,
                 _ => return Err(ArrayError::Syntax(item.to_owned())),
             };
+
             for index in range {
                 if !seen.insert(index) {
                     return Err(ArrayError::Duplicate(index));

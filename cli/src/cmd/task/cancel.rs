@@ -42,6 +42,7 @@ impl Cancel {
         if let [id] = self.id.as_slice() {
             return cancel_one(session, id);
         }
+
         let mut answer = CancelAnswer {
             cancelled: Vec::new(),
         };
@@ -55,6 +56,7 @@ impl Cancel {
                 Err(error) => return Err(error.into()),
             }
         }
+
         let mut out = Output::new(&answer);
         out.line(format!(
             "cancelled {}",
@@ -80,6 +82,7 @@ impl Cancel {
         } else {
             Vec::new()
         };
+
         if self.id.is_empty() {
             let filter = TaskFilter {
                 state: self.state,
@@ -95,6 +98,7 @@ impl Cancel {
         if members.is_empty() {
             return Ok(vec![(home, CancelRequest::Ids(self.id))]);
         }
+
         let mut by_member = BTreeMap::new();
         for prefix in &self.id {
             let (client, task) = via::find(session, prefix)?;

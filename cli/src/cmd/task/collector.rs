@@ -118,6 +118,7 @@ pub(super) fn revive(session: &Session) {
 fn revive_inbox(session: &Session, dir: &Path) -> Result<()> {
     let inbox = Inbox::open(dir)?;
     inbox.report_errors()?;
+
     let mut ids = inbox.list(POSTED)?;
     ids.extend(inbox.list(TAKEN)?);
     if ids.is_empty()
@@ -125,11 +126,13 @@ fn revive_inbox(session: &Session, dir: &Path) -> Result<()> {
     {
         return Ok(());
     }
+
     // The command itself reports an unreachable node.
     let Ok(client) = session.home_client() else {
         return Ok(());
     };
     let client = via::client_of(client, ids.first())?;
+
     // Only the submitter sees a task's output directory.
     if ids
         .iter()
@@ -147,6 +150,7 @@ pub(super) fn run(session: &Session, dir: PathBuf) -> Result<()> {
         dir,
         lock: File::from(io::stdin().as_fd().try_clone_to_owned()?),
     };
+
     // One node keeps all tasks of an inbox.
     let waiting = &inbox.list(POSTED)? | &inbox.list(TAKEN)?;
     let client = via::client_of(session.home_client()?, waiting.first())?;
@@ -157,6 +161,7 @@ pub(super) fn run(session: &Session, dir: PathBuf) -> Result<()> {
         partial: BTreeMap::new(),
     };
     collector.add(inbox.list(TAKEN)?);
+
     loop {
         collector.add(inbox.take()?);
         if collector.pending.is_empty() && inbox.try_leave()? {
@@ -311,6 +316,7 @@ impl Collector<'_> {
                     }
                     task => task?,
                 };
+
                 let has_ended = task.state.has_ended();
                 let has_room = has_ended || self.partial.len() < PARTIAL_MAX;
                 let has_results =
@@ -322,6 +328,7 @@ impl Collector<'_> {
                         Progress::Unfinished
                     });
                 }
+
                 let delivery = Delivery::new(
                     self.client.clone(),
                     task,
@@ -332,6 +339,7 @@ impl Collector<'_> {
                 (delivery, EndedParts::without_waiting())
             }
         };
+
         if delivery.catch_up(&mut ended)? {
             return Ok(Progress::Saved {
                 warning: delivery.file_warnings(),

@@ -214,6 +214,8 @@ impl Delivery {
     pub(super) fn finish(mut self) -> Result<u8> {
         let id = self.task.id.short();
         emit(self.report())?;
+
+        // Print the messages before a failure to update the project is returned.
         let applied = self.check_delivered().and_then(|()| {
             self.destination
                 .as_mut()
@@ -223,6 +225,7 @@ impl Delivery {
             note(message);
         }
         applied?;
+
         if self.outcome.is_stdout_wrong {
             bail!(
                 "discard this output: it mixes two attempts; get the correct output with \
@@ -236,6 +239,7 @@ impl Delivery {
                 &report::incomplete(&self.task, part)
             ));
         }
+
         if self.only.is_none()
             && let Some(group) = self.task.group
         {
@@ -248,6 +252,7 @@ impl Delivery {
                 bail!("task {id} failed: {reason}");
             }
         }
+
         if self.outcome.lost_parts > 0 {
             bail!(
                 "task {id} has no result for {}",
@@ -284,6 +289,7 @@ impl Delivery {
         if self.outcome.stopped_parts == 0 {
             return None;
         }
+
         let id = self.task.id.short();
         let parts = count(self.outcome.stopped_parts, "stopped part");
         let files = count(self.outcome.stopped_files, "incomplete file");
@@ -291,6 +297,7 @@ impl Delivery {
             .dirs()
             .filter_map(|dir| Some(dir.stopped_dir()?.display().to_string()))
             .collect();
+
         let left = match dirs.first() {
             _ if self.outcome.stopped_files == 0 => "no files".to_owned(),
             Some(_) => format!("{files} in {}", dirs.join(" and ")),
@@ -310,6 +317,7 @@ impl Delivery {
             .iter()
             .map(|text| format!("warning: {}", with_names(&self.session, text)));
         let mut messages: Vec<String> = warnings.chain(report::liars(&self.task)).collect();
+
         let failures = self.outcome.failures.messages(&id);
         let has_failures = !failures.is_empty();
         messages.extend(failures);
@@ -317,6 +325,7 @@ impl Delivery {
         if has_failures && self.task.state == TaskState::Done {
             messages.extend(group::minimum(&self.task));
         }
+
         messages.extend(self.file_messages(!has_failures && self.outcome.unfinished.is_none()));
         if self.outcome.evicted_parts > 0 {
             let parts = count(self.outcome.evicted_parts, "part");
@@ -332,6 +341,7 @@ impl Delivery {
                  `mesh30k task result {id} --out DIR`"
             ));
         }
+
         if has_failures
             && self.task.group.is_none()
             && self.task.parts_failed > 0
@@ -367,6 +377,7 @@ impl Delivery {
         while let Some(rows) = ended.next(&self.client, &mut self.task)? {
             let is_idle = rows.is_empty();
             self.deliver(rows)?;
+
             if let Some(live) = &mut self.live {
                 self.streams.progress.clear();
                 // An unavailable log only delays the output, because the result contains it too.
@@ -381,6 +392,7 @@ impl Delivery {
                     streams.print_of(row, stream, bytes)
                 })?;
             }
+
             if is_idle {
                 self.streams
                     .progress
@@ -399,12 +411,15 @@ impl Delivery {
         {
             self.unacknowledged.push(self.next_part);
         }
+
         let mut parts = std::mem::take(&mut self.unacknowledged);
         parts.retain(|part| !self.dirs().any(|dir| dir.is_unsaved(*part)));
         // The collector leaves a task unread if it has saved nothing of it.
         if self.streams.is_discarded && self.dirs().next().is_none() {
             parts.clear();
         }
+
+        // Make the files durable before the acknowledgement lets the node evict them.
         if let Some(destination) = &mut self.destination {
             destination.sync()?;
         }
@@ -421,12 +436,15 @@ impl Delivery {
                 .as_mut()
                 .and_then(|live| live.take(row.part));
         }
+
         let buffered = self.save_files(&row)?;
         if buffered.is_some() || inline_bytes(&row) > BUFFERED_BYTES_MAX - self.buffered_bytes {
             row.archive = None;
         }
         self.buffered_bytes += inline_bytes(&row);
         self.waiting.insert(row.part, Waiting { row, buffered });
+
+        // Print every waiting part whose turn has come.
         while let Some(Waiting { row, buffered }) = self.waiting.remove(&self.next_part) {
             self.buffered_bytes -= inline_bytes(&row);
             let live = self.live.take();
@@ -454,6 +472,7 @@ impl Delivery {
         let Some(destination) = &mut self.destination else {
             return Ok(None);
         };
+
         let origin_of = if group::is_labelled(&self.task) {
             Origin::of_member
         } else {
@@ -467,6 +486,7 @@ impl Delivery {
             }
             archive => archive?,
         };
+
         let index = archive.read_index()?;
         let stream_bytes = index.stdout_bytes.saturating_add(index.stderr_bytes);
         let is_buffered =
@@ -475,12 +495,14 @@ impl Delivery {
             archive.close()?;
             return Ok(None);
         }
+
         let mut streams = Vec::new();
         if is_buffered {
             archive.copy_to(stream_bytes, &mut streams)?;
         } else {
             archive.copy_to(stream_bytes, &mut io::sink())?;
         }
+
         let mut origin = origin_of(row.part, &row.name, Ending::of(&index.exit));
         origin.is_retried = self
             .kept_parts
@@ -490,11 +512,13 @@ impl Delivery {
         if index.exit == Exit::Stopped {
             self.outcome.stopped_files += index.files.len();
         }
+
         destination.save(&origin, &index, &mut archive)?;
         self.outcome.add_omitted(&index);
         let index = OutputIndex::new(index.exit, index.stdout_bytes, index.stderr_bytes);
         self.outcome.delivered.insert(row.part, archive.finish()?);
         self.buffered_bytes += streams.len() as u64;
+
         // The node need not hold large files until a slow earlier part ends, unless stdout is still
         // to be written.
         if is_buffered && index.stdout_bytes == 0 && row.part != self.next_part {
@@ -524,12 +548,14 @@ impl Delivery {
             }
             archive => archive?,
         };
+
         self.streams.progress.clear();
         if let Some(live) = &mut live {
             self.outcome.is_stdout_wrong |= live.reconcile(&client, self.task.id, row)?;
         }
         let index = archive.read_index()?;
         self.print(row, &index, &mut archive, live.as_ref())?;
+
         if self.outcome.delivered.contains_key(&row.part) {
             return Ok(archive.close()?);
         }
@@ -553,6 +579,7 @@ impl Delivery {
         if index.exit == Exit::Stopped {
             return self.print_stopped(row, index, streams, live);
         }
+
         let nothing_printed = LivePart::new(false);
         let live = live.unwrap_or(&nothing_printed);
         let mut tail = Tail::default();
@@ -568,6 +595,7 @@ impl Delivery {
                 }
                 self.streams.print_of(row, stream, bytes)
             })?;
+
         // The last line is written before the part is acknowledged.
         self.streams.end_lines_of(row)?;
         if index.exit != Exit::Code(0) {
@@ -579,6 +607,7 @@ impl Delivery {
                 .failures
                 .add(&self.session, row, &index.exit.to_string(), &tail);
         }
+
         if !self.streams.is_discarded || index.stdout_bytes == 0 {
             self.unacknowledged.push(row.part);
         }
@@ -601,6 +630,7 @@ impl Delivery {
         } else {
             self.outcome.unfinished.get_or_insert(row.part);
         }
+
         if let Some(live) = live {
             for (live, bytes) in [
                 (&live.stdout, index.stdout_bytes),
@@ -611,6 +641,7 @@ impl Delivery {
                 })?;
             }
         }
+
         if self.destination.is_some() || index.files.is_empty() {
             self.unacknowledged.push(row.part);
         }

@@ -127,6 +127,7 @@ impl Destination {
             .filter_map(|path| path.strip_prefix(&prefix))
             .map(first_name)
             .collect();
+
         for (path, bytes) in &index.files {
             let (place, name) = self.route(origin, path, &taken);
             if self.outputs == Outputs::Project
@@ -142,6 +143,7 @@ impl Destination {
                     copy_exact(contents, *bytes, &mut file)
                 })?;
         }
+
         for path in index
             .directories
             .iter()
@@ -153,6 +155,7 @@ impl Destination {
                 None => self.uncreated.add(&format!("{path}/")),
             }
         }
+
         for (path, text) in &index.links {
             let (place, name) = self.route(origin, path, &taken);
             let target = resolve_link(&index.links, path);
@@ -299,6 +302,7 @@ impl Destination {
                 "task {id} has these changes for {shown}:\n{}",
                 changes.join("\n")
             ));
+
             let can_ask = io::stdin().is_terminal() && io::stderr().is_terminal();
             let question = "Its hosts have chosen these names and contents. Apply them?";
             if !(self.consent.overwrite || (can_ask && is_confirmed(question)?)) {
@@ -313,6 +317,7 @@ impl Destination {
                 );
             }
         }
+
         self.dir(Place::Out)?.take_results(staged)
     }
 
@@ -331,6 +336,7 @@ impl Destination {
             }
             messages.extend(dir.messages());
         }
+
         messages.extend(self.leftovers());
         if self.displaced.count() > 0 {
             let id = &self.task.id;
@@ -346,6 +352,7 @@ impl Destination {
                 self.uncreated
             ));
         }
+
         let is_out_unused = self
             .dirs
             .iter()
@@ -369,6 +376,7 @@ impl Out {
     fn open(path: &Path, outputs: Outputs, work_dir: Option<&Path>) -> Result<Self> {
         OutputDir::prepare(path)?;
         let canonical = fs::canonicalize(path)?;
+
         // The job knows a link to another disk by the name of the link.
         let names = [
             std::path::absolute(path)?.components().collect(),
@@ -380,6 +388,7 @@ impl Out {
         let in_job = inner
             .find(|name| check_path(name).is_ok())
             .map(|name| format!("{name}/"));
+
         let (prefix, second_prefix) = match outputs {
             Outputs::OutDir => (String::new(), None),
             Outputs::Changes => (format!("{OUT_DIR}/"), in_job),

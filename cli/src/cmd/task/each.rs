@@ -42,6 +42,7 @@ pub(super) fn list(dir: &Path, kind: Kind, selection: &Selection) -> Result<Loca
              another --out"
         );
     }
+
     let mut files = tree::list(dir, selection)?;
     files.retain(|name, entry| matches!(entry, LocalEntry::File(_)) && !is_metadata(name));
     if files.is_empty() {
@@ -53,6 +54,7 @@ pub(super) fn list(dir: &Path, kind: Kind, selection: &Selection) -> Result<Loca
             files.len()
         );
     }
+
     if kind == Kind::Agent {
         for name in files.keys() {
             check_agent_input(&dir.join(name))?;
@@ -90,7 +92,7 @@ pub(super) fn check_agent_input(path: &Path) -> Result<()> {
 /// Returns the part of each file, in the order of their paths.
 pub(super) fn drafts(files: &LocalTree, kind: Kind) -> Vec<Draft> {
     let root = if kind == Kind::Native { "" } else { "/" };
-    let draft = |(index, file): (usize, &String)| {
+    let drafts = files.keys().enumerate().map(|(index, file)| {
         let name = Path::new(file)
             .file_stem()
             .unwrap_or_default()
@@ -106,8 +108,8 @@ pub(super) fn drafts(files: &LocalTree, kind: Kind) -> Vec<Draft> {
             name: file.clone(),
             values,
         }
-    };
-    files.keys().enumerate().map(draft).collect()
+    });
+    drafts.collect()
 }
 
 /// Stores the files in the node, and returns their parts.
@@ -121,6 +123,7 @@ pub(super) fn store(
     let is_mounted = kind == Kind::Wasm || takes_path || line.uses(Placeholder::Name);
     let empty = client.put_blob_bytes(&[])?;
     let entries = tree::store_files(client, files, kind)?;
+
     let mut parts = Vec::new();
     let mut listings = Vec::new();
     for (Draft { name, values }, (entry, time)) in
@@ -132,6 +135,7 @@ pub(super) fn store(
                     .to_bytes(),
             );
         }
+
         let stdin = if takes_path {
             empty
         } else {
@@ -144,6 +148,7 @@ pub(super) fn store(
             mounts: Vec::new(),
         });
     }
+
     for (part, tree) in parts.iter_mut().zip(client.put_blob_batch(&listings)?) {
         part.mounts.push(Mount {
             path: format!("/{INPUT_DIR}"),

@@ -69,11 +69,13 @@ impl EndedParts {
         if !is_running && self.seen.len() >= task.parts as usize {
             return Ok(None);
         }
+
         let has_caught_up = (task.parts_done as usize).saturating_sub(self.seen.len()) < MANY_PARTS;
         let has_many_left = task.parts.saturating_sub(task.parts_done) as usize > MANY_PARTS;
         if is_running && has_caught_up && has_many_left && !self.never_waits {
             thread::sleep(PAUSE);
         }
+
         let wait = if self.never_waits {
             Duration::ZERO
         } else {
@@ -81,6 +83,7 @@ impl EndedParts {
         };
         let mut rows = retrying(|| client.ended_parts(&task.id, self.position, wait))?;
         self.position += rows.len();
+
         if is_running {
             *task = retrying(|| client.task(&task.id))?;
         } else if rows.is_empty() {
@@ -88,6 +91,7 @@ impl EndedParts {
             // node's list.
             rows = retrying(|| client.task_parts(&task.id))?;
         }
+
         rows.retain(|row| self.seen.insert(row.part));
         Ok(Some(rows))
     }

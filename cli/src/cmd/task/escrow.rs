@@ -50,6 +50,7 @@ fn show(session: &Session, id: &EscrowId) -> Result<Output> {
     let escrow = &answer.escrow;
     let names = session.names();
     let status = format!("{:?}", escrow.status).to_lowercase();
+
     out.line(format!(
         "escrow {id}: {status}, {} of {} parts paid, {} locked",
         escrow.released_parts, escrow.parts, escrow.locked

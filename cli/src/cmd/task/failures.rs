@@ -33,6 +33,7 @@ impl Failures {
         if self.total > LISTED_MAX {
             return;
         }
+
         let host = row.run().map(|run| run.host).or(row.host);
         let noun = if session.members().is_empty() {
             "node "
@@ -45,6 +46,7 @@ impl Failures {
         let place = member
             .map(|member| format!(" on {noun}{member}"))
             .unwrap_or_default();
+
         let mut lines = vec![format!(
             "{}{place} {}",
             part_label(row),

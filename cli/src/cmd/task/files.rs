@@ -73,6 +73,7 @@ impl Files {
         if self.part.is_none() && task.parts > 1 {
             bail!("the task has {} parts; select one with --part", task.parts);
         }
+
         let part = self.part.unwrap_or(0);
         let path = self.path.as_deref().unwrap_or_default();
         let query = FilesParams {
@@ -84,6 +85,7 @@ impl Files {
             }),
         };
         let files = client.call(routes::PART_FILES.at(&task.id, part).query(&query))?;
+
         if files.source == FileSource::Checkpoint && self.from_checkpoint.is_none() {
             note(
                 "The part is not running or its host does not answer, so this is its last \
@@ -144,6 +146,7 @@ impl Selection {
         OutputDir::prepare(path)?;
         let canonical = path.canonicalize()?;
         let shown = path.display();
+
         let mut projects = ProjectCheck::new(&canonical, task.work_dir.as_deref().map(Path::new));
         let mut files = self.files.list.files.iter();
         if projects.is_project() || files.any(|file| projects.enters_project(Path::new(&file.path)))
@@ -153,6 +156,7 @@ impl Selection {
                  files; use a new directory"
             );
         }
+
         // An unfinished file could be taken for a result there.
         let results = task
             .output_dir
@@ -164,6 +168,7 @@ impl Selection {
                  files"
             );
         }
+
         let producer = Producer {
             id: task.id.short(),
             created: task.created,
@@ -177,6 +182,7 @@ impl Selection {
                     .map_err(io::Error::other)
             })?;
         }
+
         for message in dir.summary().into_iter().chain(dir.messages()) {
             note(message);
         }

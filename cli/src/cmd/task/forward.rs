@@ -122,6 +122,7 @@ impl Listeners {
                 job,
             };
             let mut listeners = vec![listener];
+
             // Browsers try this address first, so another user who listened there would get their
             // requests.
             match TcpListener::bind((Ipv6Addr::LOCALHOST, ports.local)) {
@@ -130,6 +131,7 @@ impl Listeners {
                 // The machine has no IPv6.
                 Err(_) => {}
             }
+
             all.push((listeners, ports));
         }
         Ok(Self(all))
@@ -140,11 +142,13 @@ impl Listeners {
         if self.0.is_empty() {
             return Ok(());
         }
+
         if let Err(error) = tcp_tables() {
             note(format_args!(
                 "warning: every user of this machine can connect to the job ({error})"
             ));
         }
+
         open_files::raise_limit();
         let runtime = tokio::runtime::Builder::new_current_thread()
             .enable_all()
@@ -155,6 +159,7 @@ impl Listeners {
             part,
             last_warning: Mutex::default(),
         });
+
         for (shared, PortMapping { local, job }) in self.0 {
             let own_listener = bind_own(task, local)?;
             let own = own_listener.local_addr()?;
@@ -171,6 +176,7 @@ impl Listeners {
                 runtime.spawn(Arc::clone(&forwarder).accept(listener, entrance, job.get()));
             }
         }
+
         thread::spawn(move || runtime.block_on(std::future::pending::<()>()));
         Ok(())
     }
@@ -241,6 +247,7 @@ impl Forwarder {
                 Verdict::Refuse(reason) => Err(anyhow!(reason)),
             }
         };
+
         match admitted.await {
             // Clients reset their connections all the time, and a lost tunnel resets the client's.
             Ok(Some(tunnel)) => drop(frames::carry_socket(socket, tunnel, || {}).await),
@@ -268,6 +275,7 @@ impl Forwarder {
                 thread::sleep(RETRY_PAUSE);
             }
         });
+
         let tunnel = opened.await??;
         tunnel.set_nonblocking(true)?;
         Ok(TcpStream::from_std(tunnel)?)
@@ -307,6 +315,7 @@ async fn inspect(
             Entrance::Shared { .. } | Entrance::Own => Verdict::Carry,
         }
     };
+
     let client_speaks = async {
         let mut head = socket.take(HEAD_BYTES_MAX as u64);
         // A client that has left gets nothing.
@@ -328,6 +337,7 @@ async fn inspect(
             };
         }
     };
+
     tokio::select! {
         biased;
         verdict = client_speaks => verdict,

@@ -29,6 +29,7 @@ pub(super) fn start(task: &TaskStatus) -> Option<String> {
     let Some(spread) = group.spread_us.map(millis) else {
         return Some(format!("T is {at}; no host has reported a start"));
     };
+
     let bound = match group.clock_bound_us {
         Some(bound_us) => format!("at most {}", millis(bound_us.into())),
         None => "unknown".to_owned(),

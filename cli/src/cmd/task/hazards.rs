@@ -74,23 +74,31 @@ pub(super) fn check_injection(args: &[String], columns: &[String], parts: &[Draf
 /// interpreter.
 pub(super) fn is_code(arg: &str, before: &[String]) -> bool {
     let has_syntax = arg.contains(|c: char| c.is_whitespace() || "\"'`$;&|<>()".contains(c));
-    let is_code_option = |word: &String| match word.strip_prefix("--") {
-        Some(long) => matches!(long, "command" | "eval"),
-        None => word.starts_with('-') && word.contains(['c', 'e', 'E', 'p', 'r']),
-    };
+
     before.iter().enumerate().any(|(position, word)| {
         let file_name = word.rsplit('/').next().unwrap_or(word);
         let program = file_name.trim_end_matches(|c: char| c.is_ascii_digit() || c == '.');
+
         let between = &before[position + 1..];
         let is_first_operand = between.iter().all(|word| word.starts_with('-'));
         let is_interpreter = SHELLS.contains(&program) || INTERPRETERS.contains(&program);
         let runs_script = between
             .first()
             .is_none_or(|word| !word.starts_with(['-', '+']));
-        let takes_code = is_interpreter && !runs_script && between.iter().any(is_code_option);
+        let takes_code =
+            is_interpreter && !runs_script && between.iter().any(|word| is_code_option(word));
+
         (takes_code || FILTERS.contains(&program))
             && (has_syntax || (is_first_operand && !arg.starts_with('-')))
     })
+}
+
+/// Returns whether an interpreter's option may announce code, as `-c` and `--eval` do.
+fn is_code_option(word: &str) -> bool {
+    match word.strip_prefix("--") {
+        Some(long) => matches!(long, "command" | "eval"),
+        None => word.starts_with('-') && word.contains(['c', 'e', 'E', 'p', 'r']),
+    }
 }
 
 /// Returns whether a value is one ordinary word in a shell, and inside any kind of quotes.
@@ -135,9 +143,11 @@ fn outputs(arg: &str, columns: &[String]) -> Vec<Template> {
         Some(Template::with_columns(path, columns))
             .filter(|output| is_one_file && !output.is_constant())
     };
+
     if let Some(output) = below_out(option_value(arg)) {
         return vec![output];
     }
+
     let unquoted = arg.replace(['"', '\''], "");
     let words = unquoted.split(|c: char| c.is_whitespace() || "=;&|<>(),".contains(c));
     words.filter_map(below_out).collect()

@@ -23,6 +23,7 @@ pub(super) fn check(client: &ApiClient, spec: &mut TaskSpec) -> Result<()> {
     let Program::Native(program) = &spec.program else {
         return Ok(());
     };
+
     let args = || {
         program
             .args
@@ -34,6 +35,7 @@ pub(super) fn check(client: &ApiClient, spec: &mut TaskSpec) -> Result<()> {
             .flat_map(|arg| words(arg))
             .any(|word| word.trim_start_matches("./") == wanted)
     };
+
     for link in program
         .data
         .iter()
@@ -51,6 +53,7 @@ pub(super) fn check(client: &ApiClient, spec: &mut TaskSpec) -> Result<()> {
                  another directory"
             );
         }
+
         if let Some(walker) = TREE_WALKERS
             .into_iter()
             .find(|walker| has_word(walker) && has_word(link))
@@ -60,10 +63,12 @@ pub(super) fn check(client: &ApiClient, spec: &mut TaskSpec) -> Result<()> {
             ));
         }
     }
+
     // An image is the same on every host, and hides the host's paths.
     if spec.program.layers().is_some() {
         return Ok(());
     }
+
     // Hosts check the command themselves.
     let mut paths = absolute_paths(
         args()
@@ -77,6 +82,7 @@ pub(super) fn check(client: &ApiClient, spec: &mut TaskSpec) -> Result<()> {
     if paths.is_empty() {
         return Ok(());
     }
+
     let search = DataSearch { paths };
     let members = client.call(routes::SEARCH_DATA_SETS.with(&search))?;
     if let Some(notice) = restrict(&mut spec.options, &search.paths, &members) {
@@ -101,15 +107,14 @@ fn absolute_paths<'a>(args: impl Iterator<Item = &'a str>) -> Vec<String> {
         let is_absolute = path
             .strip_prefix('/')
             .is_some_and(|rest| rest.starts_with(char::is_alphanumeric));
-        let is_ignored = || {
-            IGNORED_DIRS
-                .iter()
-                .any(|dir| Path::new(path).starts_with(dir))
-        };
-        if is_absolute && path.len() <= SEARCH_PATH_BYTES_MAX && !is_ignored() {
+        let is_ignored = IGNORED_DIRS
+            .iter()
+            .any(|dir| Path::new(path).starts_with(dir));
+        if is_absolute && path.len() <= SEARCH_PATH_BYTES_MAX && !is_ignored {
             paths.insert((path.len(), path));
         }
     }
+
     paths
         .into_iter()
         .take(SEARCH_PATHS_MAX)
@@ -127,6 +132,7 @@ fn restrict(options: &mut TaskOptions, paths: &[String], members: &[MemberData])
             .collect::<Vec<_>>()
             .join(", ")
     };
+
     let real: BTreeSet<String> = members
         .iter()
         .flat_map(|member| member.paths.iter().cloned())
@@ -138,6 +144,7 @@ fn restrict(options: &mut TaskOptions, paths: &[String], members: &[MemberData])
         .iter()
         .filter(|it| it.has_answered)
         .find_map(|member| real.difference(&member.paths).next());
+
     match lacked {
         _ if others.is_empty() => None,
         Some(path) if holders.is_empty() || options.all => {

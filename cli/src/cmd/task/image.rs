@@ -97,6 +97,7 @@ impl ImageArgs {
         let Some(name) = &self.image else {
             return Ok(());
         };
+
         let image = Image::store(client, name, self.platform)?;
         if image.pinned != *name {
             note(format_args!("using {}", image.pinned));
@@ -109,6 +110,7 @@ impl ImageArgs {
         if !is_set("HOME") {
             note(home_notice(image.home.as_deref().unwrap_or("DIR")));
         }
+
         if !self.no_entrypoint && !image.entrypoint.is_empty() {
             let entrypoint = image.entrypoint.join(" ");
             note(format_args!(
@@ -116,6 +118,7 @@ impl ImageArgs {
             ));
             program.args.splice(..0, image.entrypoint);
         }
+
         program
             .env
             .extend(image.env.into_iter().filter(|(name, _)| !is_set(name)));
@@ -150,6 +153,7 @@ impl Image {
             Platform::Amd64
         });
         let (pinned, Stored { layers, defaults }) = pull::store(client, name, platform)?;
+
         let entries = layers
             .iter()
             .enumerate()
@@ -169,12 +173,14 @@ impl Image {
             working_dir,
         } = defaults;
         let working_dir = working_dir.filter(|dir| !matches!(dir.as_str(), "" | "/"));
+
         let pairs = env.iter().flatten().filter_map(|pair| pair.split_once('='));
         let mut env: BTreeMap<_, _> = pairs
             .map(|(name, value)| (name.to_owned(), value.to_owned()))
             .collect();
         let home = env.get("HOME").cloned();
         env.retain(|name, _| !name.is_empty() && !OWN_VARIABLES.contains(&name.as_str()));
+
         // Docker takes `[""]` for no entrypoint.
         let mut entrypoint = entrypoint
             .filter(|words| words != &[""])
@@ -188,6 +194,7 @@ impl Image {
                 .display()
                 .to_string();
         }
+
         Ok(Self {
             pinned,
             environment,

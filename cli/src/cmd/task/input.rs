@@ -135,6 +135,7 @@ impl Division {
                 .into_iter()
                 .find(|placeholder| line.uses(*placeholder))
         };
+
         match self {
             Self::Whole => {
                 if let Some(used) = first_used([Placeholder::Index, Placeholder::Name]) {
@@ -211,12 +212,14 @@ impl Input {
             }
             return Table::read(file, args).map(Division::Table);
         }
+
         if let Some(dir) = &self.each {
             if self.input.is_some() || self.text.is_some() {
                 bail!("with --each DIR, each part's input is its file; remove --input and --text");
             }
             return each::list(dir, kind, selection).map(Division::Each);
         }
+
         let Some(split) = self.split else {
             if let Some(file) = self
                 .file()
@@ -226,6 +229,7 @@ impl Input {
             }
             return Ok(self.array.clone().map_or(Division::Whole, Division::Array));
         };
+
         Ok(Division::Split(match (split, self.record_lines) {
             (Split::Lines, lines) => lines.map_or(Format::Lines, Format::Records),
             (_, Some(_)) => bail!("--record-lines applies only to `--split lines`; remove it"),
@@ -249,6 +253,7 @@ impl Input {
             args: line.expand(&values),
             mounts: Vec::new(),
         };
+
         match division {
             Division::Whole => Ok(vec![part(
                 String::new(),
@@ -276,6 +281,7 @@ impl Input {
                     Some(file) => error.context(file.display().to_string()),
                     None => error,
                 })?;
+
                 let has_equal_parts = stdins.iter().collect::<BTreeSet<_>>().len() < stdins.len();
                 if has_equal_parts && kind == Kind::Wasm && !line.uses(Placeholder::Index) {
                     note(
@@ -283,6 +289,7 @@ impl Input {
                          argument has {index}",
                     );
                 }
+
                 Ok(stdins
                     .into_iter()
                     .enumerate()
@@ -302,6 +309,7 @@ impl Input {
                     (Division::Table(_), _) => "--each",
                     _ => return stdin::lend(kind, |reader| store_stream(client, reader)),
                 };
+
                 // An inherited stdin, as under ssh or a CI runner, may never end.
                 if rustix::io::ioctl_fionread(io::stdin())
                     .is_ok_and(|waiting_bytes| waiting_bytes > 0)
@@ -357,6 +365,7 @@ fn store_stream(client: &ApiClient, mut reader: impl Read) -> Result<BlobRef> {
     if (head.len() as u64) < BUFFERED_BYTES_MAX {
         return Ok(client.put_blob_bytes(&head)?);
     }
+
     let mut spool = || -> io::Result<tempfile::NamedTempFile> {
         let mut file = tempfile::NamedTempFile::new()?;
         file.write_all(&head)?;
@@ -379,6 +388,7 @@ fn store_parts(client: &ApiClient, mut splitter: Splitter<impl BufRead>) -> Resu
                 .map(|part| client.put_blob_bytes(&part))
                 .collect::<Result<Vec<_>, ClientError>>()
         });
+
         let mut count = 0;
         while let Some(part) = splitter.next_part()? {
             count += 1;
@@ -393,6 +403,8 @@ fn store_parts(client: &ApiClient, mut splitter: Splitter<impl BufRead>) -> Resu
                 break;
             }
         }
+
+        // Closing the channel ends the uploader.
         drop(sender);
         Ok(uploader
             .join()

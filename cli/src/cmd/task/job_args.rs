@@ -192,6 +192,7 @@ impl JobArgs {
             .into_iter()
             .filter_map(|(name, value)| Some((name, value?)))
             .collect();
+
         match program {
             Program::Agent(_) => {}
             Program::Wasm(program) => {
@@ -216,6 +217,7 @@ impl JobArgs {
                 program.connectivity = self.connectivity();
                 program.checkpoint = self.checkpoint_policy();
                 program.is_idempotent = self.idempotent;
+
                 if self.image.image.is_some() {
                     let variables = self.variables();
                     self.image
@@ -229,6 +231,7 @@ impl JobArgs {
                         mounts,
                     )?;
                 }
+
                 program.mounts = mounts.store(client, Kind::Native)?;
             }
         }
@@ -369,6 +372,7 @@ fn variable(text: &str) -> Result<(String, Option<String>), &'static str> {
     let Some((name, value)) = text.split_once('=') else {
         return exported(text).map(|_| (text.to_owned(), None));
     };
+
     if Template::parse(value)
         .placeholders()
         .any(|placeholder| placeholder != Placeholder::Path)

@@ -31,12 +31,14 @@ impl LabelledLines {
         let label = format!("{}: ", visible(name));
         let pending = self.pending.entry(part).or_default();
         let mut printed = Vec::new();
+
         for piece in bytes.split_inclusive(|byte| *byte == b'\n') {
             pending.extend_from_slice(piece);
             let is_complete = piece.ends_with(b"\n");
             if !is_complete && pending.len() < PENDING_BYTES_MAX {
                 break;
             }
+
             if self.open != Some(part) {
                 printed.extend(self.open.map(|_| b'\n'));
                 printed.extend_from_slice(label.as_bytes());
@@ -48,6 +50,7 @@ impl LabelledLines {
                     printed.extend_from_slice(label.as_bytes());
                 }
             }
+
             pending.clear();
             self.open = (!is_complete).then_some(part);
         }

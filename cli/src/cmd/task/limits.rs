@@ -64,6 +64,7 @@ impl HigherLimits {
         let Some(request) = request else { return };
         let twice = |limit: u64| limit.saturating_mul(2);
         let higher = &mut self.0;
+
         match exit {
             // The default differs between hosts.
             Exit::OutOfMemory { limit_bytes } => {
@@ -80,6 +81,7 @@ impl HigherLimits {
     pub(super) fn advice(&self, id: &str) -> String {
         let size = |bytes: u64| in_whole_units(bytes, &[(1 << 20, "MiB"), (1 << 30, "GiB")]);
         let span = |ms: u64| in_whole_units(ms, &[(1_000, "s"), (60_000, "m"), (3_600_000, "h")]);
+
         let options = [
             self.0.cpus.map(|cpus| format!(" --cpus {cpus}")),
             self.0
@@ -91,6 +93,7 @@ impl HigherLimits {
                 .map(|bytes| format!(" --max-output {}", size(bytes))),
         ];
         let options: String = options.into_iter().flatten().collect();
+
         format!(
             "`mesh30k task retry --failed {id}{options}` runs the failed parts again, with the \
              same files. After a change to those, start a new task."

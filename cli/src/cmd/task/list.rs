@@ -65,6 +65,7 @@ impl List {
         let listing = Listing::fetch(session, &filter, self.limit.unwrap_or(ROWS_DEFAULT))?;
         let page = &listing.page;
         warn_of(&listing.gaps);
+
         // A script would not notice that rows are missing.
         let mut out = if page.older > 0 && self.limit.is_none() {
             let filter = filter.clone();
@@ -78,6 +79,7 @@ impl List {
         } else {
             Output::new(&page.tasks)
         };
+
         if !page.tasks.is_empty() {
             let user = |token| session.token_label(token);
             write_table(
@@ -88,6 +90,7 @@ impl List {
                 TimeMs(wall_ms()),
             );
         }
+
         match (page.tasks.len(), page.older) {
             (0, 0) if filter == TaskFilter::default() => {
                 out.hint("This node has no tasks; start one with `mesh30k run`.");
@@ -115,6 +118,7 @@ impl Listing {
         let mut page = home.list_tasks(filter, limit)?;
         let mut keepers = BTreeMap::new();
         let mut gaps = BTreeSet::new();
+
         let members = if filter.token.is_none() {
             via::members(&home)?
         } else {
@@ -123,6 +127,7 @@ impl Listing {
         let answers = in_parallel(&members, |client| {
             client.list_tasks(filter, limit.min(TASKS_MAX))
         });
+
         for (client, answer) in members.iter().zip(answers) {
             match answer {
                 Ok(more) => {
@@ -139,6 +144,7 @@ impl Listing {
                 }
             }
         }
+
         page.older += page.tasks.len().saturating_sub(limit);
         page.tasks.truncate(limit);
         Ok(Self {
@@ -188,7 +194,8 @@ fn write_table(
         keepers,
         ..
     } = listing;
-    let row = |task: &TaskStatus| {
+
+    let rows = tasks.iter().map(|task| {
         vec![
             task.id.short(),
             names.replace_in(&program(task)),
@@ -200,7 +207,8 @@ fn write_table(
             or_dash((task.state != TaskState::Damaged).then_some(task.bill.cost_uftns)),
             from_now(now, task.created),
         ]
-    };
+    });
+
     let mut headings = vec![
         "task",
         "program",
@@ -210,7 +218,8 @@ fn write_table(
         "cost",
         "submitted",
     ];
-    let mut rows: Vec<_> = tasks.iter().map(row).collect();
+    let mut rows: Vec<_> = rows.collect();
+
     let mut add_unless_empty = |heading, cell: &dyn Fn(&TaskStatus) -> Option<String>| {
         if tasks.iter().any(|task| cell(task).is_some()) {
             headings.push(heading);
@@ -234,6 +243,7 @@ fn progress(task: &TaskStatus) -> Option<String> {
         let parts = task.progress.count(status);
         (parts > 0 && task.parts > 1).then(|| format!("{} {status}", grouped(parts.into())))
     };
+
     let reason = match (&task.reason, task.state) {
         (_, state) if state.has_ended() => None,
         (Some(reason), _) => Some(reason.clone()),
@@ -243,6 +253,7 @@ fn progress(task: &TaskStatus) -> Option<String> {
         (None, _) => None,
     };
     let estimate = task.progress.remaining_ms.map(time_left);
+
     let items = [
         counted(PartStatus::Failed),
         failed_once(task),

@@ -84,6 +84,7 @@ impl LivePart {
                     ));
                     break;
                 }
+
                 let bytes = chunk.data.into_bytes()?;
                 if bytes.is_empty() {
                     break;
@@ -106,6 +107,7 @@ impl LivePart {
         if self.stdout.printed_bytes() == 0 && self.stderr.printed_bytes() == 0 {
             return Ok(false);
         }
+
         let mut archive = Archive::open(client, task, row)?;
         let index = archive.read_index()?;
         let mut is_pipe_wrong = false;
@@ -123,6 +125,7 @@ impl LivePart {
                 is_pipe_wrong |= live.is_piped && index.exit.code() == 0;
             }
         }
+
         Ok(is_pipe_wrong)
     }
 }

@@ -52,8 +52,10 @@ impl LiveGroup {
         if self.is_gang && task.group.is_some_and(|group| group.started == 0) {
             return Ok(());
         }
+
         let mut rows = retrying(|| client.call(routes::RUNNING_PARTS.at(&task.id)))?;
         rows.sort_by_key(|row| self.parts.get(&row.part).map(|(due, _)| *due));
+
         let started = monotonic();
         for row in rows
             .iter()

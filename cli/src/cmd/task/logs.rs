@@ -65,6 +65,7 @@ impl Logs {
         for (row, log) in &stopped {
             self.print_stopped(row, log)?;
         }
+
         let has_headings = (self.task.parts > 1 && self.only.is_none()) || !stopped.is_empty();
         let mut stdout = program_stdout()?;
         let mut source = None;
@@ -88,6 +89,7 @@ impl Logs {
                     stream_name(stream)
                 ));
             }
+
             is_mid_line = !bytes.ends_with(b"\n");
             write_stdout(&mut stdout, bytes)
         })
@@ -104,6 +106,7 @@ impl Logs {
         } = self
             .client
             .call(routes::STOPPED_LOGS.at(id).query(&query))?;
+
         for reason in unavailable {
             note(format_args!(
                 "the logs of stopped attempts may be missing: {}",
@@ -115,14 +118,15 @@ impl Logs {
                 "{omitted} more stopped attempts are not shown; select a part with --part"
             ));
         }
-        let with_row = |log: StoppedLog| {
+
+        let rows = logs.into_iter().map(|log| {
             let row = self.client.task_parts_page(id, log.part, 1)?.pop();
             Ok((
                 row.with_context(|| format!("the node does not list part {}", log.part))?,
                 log,
             ))
-        };
-        logs.into_iter().map(with_row).collect()
+        });
+        rows.collect()
     }
 
     fn print_stopped(&self, row: &PartRow, log: &StoppedLog) -> Result<()> {
@@ -135,6 +139,7 @@ impl Logs {
             if bytes.is_empty() {
                 continue;
             }
+
             let start = if tail.offset > 0 {
                 format!(" from byte {}", tail.offset)
             } else {
@@ -160,6 +165,7 @@ impl Logs {
             .iter()
             .map(|(row, _)| (row.part, empty(row)))
             .collect();
+
         self.read(&stopped, &mut |row, stream, bytes| {
             let (_, _, stdout, stderr) = parts.entry(row.part).or_insert_with(|| empty(row));
             let log = if stream == LogStream::Stdout {
@@ -170,6 +176,7 @@ impl Logs {
             log.extend_from_slice(bytes);
             Ok(())
         })?;
+
         let rows = parts.iter().map(|(part, (name, is_stopped, stdout, stderr))| {
             let stdout = String::from_utf8_lossy(stdout);
             let stderr = String::from_utf8_lossy(stderr);
@@ -194,6 +201,7 @@ impl Logs {
             stopped,
             unavailable: BTreeSet::new(),
         };
+
         if !self.follows {
             let rows = match self.only {
                 Some(part) => self.client.task_parts_page(&self.task.id, part, 1)?,
@@ -204,6 +212,7 @@ impl Logs {
             }
             return reader.read_running();
         }
+
         let mut task = self.task.clone();
         let mut ended = EndedParts::default();
         while let Some(rows) = ended.next(&self.client, &mut task)? {
@@ -238,6 +247,7 @@ impl Reader<'_> {
             .live
             .remove(&row.part)
             .unwrap_or_else(|| LivePart::new(false));
+
         if row.result.is_none() {
             if self.stopped.iter().any(|(_, log)| log.part == row.part) {
                 return Ok(());
@@ -251,6 +261,7 @@ impl Reader<'_> {
             }
             return Ok(());
         }
+
         let mut archive = match Archive::open(client, task.id, row) {
             Err(error) if is_gone(&error) => {
                 self.logs.note_unavailable(row, &error);
@@ -258,6 +269,7 @@ impl Reader<'_> {
             }
             archive => archive?,
         };
+
         live.reconcile(client, task.id, row)?;
         let index = archive.read_index()?;
         live.stdout
@@ -279,6 +291,7 @@ impl Reader<'_> {
             if !self.logs.selects(&row) || self.unavailable.contains(&row.host) {
                 continue;
             }
+
             let live = self
                 .live
                 .entry(row.part)
@@ -286,6 +299,7 @@ impl Reader<'_> {
             let error = live.poll(client, &task.id, row.part, |stream, bytes| {
                 (self.sink)(&row, stream, bytes)
             })?;
+
             let Some(error) = error else { continue };
             self.unavailable.insert(row.host);
             if !already_noted.contains(&row.host) {

@@ -348,6 +348,7 @@ impl OutputDir {
         } else {
             format!("{}-{part}", self.task_id)
         };
+
         let mut room = Room::Free;
         let mut lock = None;
         let root = self.root.directory(Path::new(""))?;
@@ -359,6 +360,7 @@ impl OutputDir {
             if let Some(modified) = modified {
                 file.set_modified(modified)?;
             }
+
             // This comes last, because the user may edit the old file during a long download.
             lock = self.lock();
             room = self.make_room(target, content, is_executable, Some(&writer))?;
@@ -371,6 +373,7 @@ impl OutputDir {
                 visible(&self.path.join(target).to_string_lossy())
             )
         })?;
+
         self.record(part, target, room);
         if room != Room::Free {
             // A later collision must not move the user's file.
@@ -417,6 +420,7 @@ impl OutputDir {
         let files = count(paths.count(), "file");
         let dir = self.path.display();
         let id = &self.task_id;
+
         let fetch = match self.remedy {
             Remedy::FetchHere => format!("mesh30k task result {id} --out {dir}"),
             Remedy::Fetch | Remedy::Add(_) => format!("mesh30k task result {id}"),
@@ -428,6 +432,7 @@ impl OutputDir {
             ),
             Remedy::Add(option) => ("repeat the command".to_owned(), format!("add {option}")),
         };
+
         Some(match notice {
             Notice::Stale => format!(
                 "did not replace {files} in {dir}, because only data keeps its name: {paths}\n\
@@ -532,6 +537,7 @@ impl OutputDir {
             };
             renamed.trim_end_matches('/').to_owned()
         });
+
         let own = match origin.ending {
             Ending::Succeeded => own,
             Ending::Failed => format!("{FAILED_DIR}/{own}"),
@@ -549,6 +555,7 @@ impl OutputDir {
         if origin.ending != Ending::Succeeded {
             return self.reserve(own);
         }
+
         let path = shared.strip_prefix(&origin.shared_dir).unwrap_or(&shared);
         let colliding = self.colliding(&shared);
         if colliding.is_empty()
@@ -558,6 +565,8 @@ impl OutputDir {
             self.claims.insert(shared.clone(), Some(own));
             return Ok(shared);
         }
+
+        // The parts collide on this path, so each file moves to its part's own directory.
         for from in colliding {
             let Some(to) = self.claims.get_mut(&from).and_then(Option::take) else {
                 continue;
@@ -568,6 +577,7 @@ impl OutputDir {
                 format!("cannot move {from} to {to} in {}", self.path.display())
             })?;
         }
+
         self.collision.get_or_insert_with(|| {
             let example = self.path.join(&own);
             format!(
@@ -590,6 +600,7 @@ impl OutputDir {
             self.record(origin.part, to, Room::Identical);
             return Ok(());
         };
+
         let room = self.make_room(
             to,
             saved.content,
@@ -597,12 +608,15 @@ impl OutputDir {
             saved.writer.as_deref(),
         )?;
         self.record(origin.part, to, room);
+
         let moved = match room {
             Room::Free => self.root.rename(from.as_ref(), to.as_ref()),
             Room::Identical => self.root.remove(from.as_ref()),
             Room::Edited if saved.writer.is_some() => self.root.remove(from.as_ref()),
             Room::Edited => Ok(()),
         };
+
+        // A missing source is no error if another delivery has moved the file meanwhile.
         let is_moved = moved.as_ref().is_err_and(ConfinedError::is_not_found)
             && self.root.file(to.as_ref()).is_ok();
         if is_moved { Ok(()) } else { Ok(moved?) }
@@ -651,6 +665,7 @@ impl OutputDir {
             Some(writer) => format!("{REPLACED_DIR}/{writer}/{path}"),
             None => format!("{REPLACED_DIR}/before-{}/{path}", self.task_id),
         };
+
         // The file may come from a directory that other users cannot enter.
         let root = self.root.directory("".as_ref())?.with_private_directories();
         match root.create(&Path::new(REPLACED_DIR).join(".gitignore"), b"*\n") {
@@ -659,6 +674,7 @@ impl OutputDir {
             }
             Err(error) => return Err(error.into()),
         }
+
         self.note(Notice::Replaced, &backup);
         Ok(())
     }

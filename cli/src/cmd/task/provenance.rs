@@ -43,16 +43,19 @@ impl ExistingFile {
             Err(error) if error.is_not_found() => return Ok(None),
             file => file?,
         };
+
         let content = blake3::Hasher::new().update_reader(&file)?.finalize();
         let mut found = [0_u8; MARK_BYTES_MAX];
         let length = fgetxattr(&file, ATTRIBUTE, &mut found).unwrap_or(0);
         let metadata = file.metadata()?;
+
         // A power loss can leave the name and the mark without the content. An empty file holds no
         // work of the user.
         let writer = found[..length]
             .split_at_checked(blake3::OUT_LEN)
             .filter(|(hash, _)| metadata.len() == 0 || mark(path, &content) == **hash)
             .map(|(_, writer)| String::from_utf8_lossy(writer).into_owned());
+
         let is_executable = metadata.permissions().mode() & 0o100 != 0;
         Ok(Some(Self {
             content,

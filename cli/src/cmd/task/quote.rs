@@ -2,7 +2,6 @@
 
 use anyhow::Result;
 use mesh30k_api::routes;
-use mesh30k_api::tasks::QuoteRow;
 
 use super::report::source;
 use crate::member_names::{node_name, with_names};
@@ -14,7 +13,8 @@ use crate::units;
 pub(super) fn run(session: &Session) -> Result<Output> {
     let answer = session.home_node()?.call(routes::QUOTES)?;
     let mut out = Output::new(&answer);
-    let row = |quote: &QuoteRow| {
+
+    let rows = answer.quotes.iter().map(|quote| {
         let claimed = if quote.location.is_attested {
             ""
         } else {
@@ -31,7 +31,7 @@ pub(super) fn run(session: &Session) -> Result<Output> {
             source(quote.intensity.source).to_owned(),
             percent(quote.renewable_ppm),
         ]
-    };
+    });
     if !answer.quotes.is_empty() {
         let headings = [
             "node",
@@ -44,12 +44,9 @@ pub(super) fn run(session: &Session) -> Result<Output> {
             "source",
             "renewable",
         ];
-        out.table(
-            &headings,
-            &[1, 2, 3, 4, 6, 8],
-            answer.quotes.iter().map(row).collect(),
-        );
+        out.table(&headings, &[1, 2, 3, 4, 6, 8], rows.collect());
     }
+
     for reason in &answer.unavailable {
         out.hint(format_args!("No quote: {}", with_names(session, reason)));
     }

@@ -30,6 +30,7 @@ pub(super) fn summary(task: &TaskStatus, hosts: &str) -> String {
         .ended
         .map(|ended| format!(" after {}", SpanMs(ended.since_ms(task.created))))
         .unwrap_or_default();
+
     let bill = &task.bill;
     let carbon = if bill.energy_mj == 0 {
         String::new()
@@ -42,6 +43,7 @@ pub(super) fn summary(task: &TaskStatus, hosts: &str) -> String {
         .map(|mass| format!(", earning {mass} of credits"))
         .unwrap_or_default();
     let paying = if is_paying(task) { ", being paid" } else { "" };
+
     format!(
         "task {} {}{took}: {}{hosts}; {}{paying}{carbon}{credits}",
         task.id.short(),
@@ -62,6 +64,7 @@ pub(super) fn hosts(session: &Session, client: &ApiClient, task: &TaskStatus) ->
     if remote_parts(task) == 0 || session.members().is_empty() {
         return String::new();
     }
+
     // The names are optional, so a failed request must not hide the bill.
     let Ok(overview) = client.call(routes::TASK_OVERVIEW.at(&task.id)) else {
         return String::new();
@@ -72,6 +75,7 @@ pub(super) fn hosts(session: &Session, client: &ApiClient, task: &TaskStatus) ->
         .filter(|host| host.results > 0)
         .map(|host| host.node)
         .collect();
+
     let names: Vec<String> = nodes
         .iter()
         .take(HOSTS_SHOWN_MAX)
@@ -150,6 +154,7 @@ fn parts_done(task: &TaskStatus) -> String {
     } = task.bill;
     let is_paid = !is_free(&task.bill) && task.bill.owed_uftns.is_zero();
     let paid_parts = if is_paid { paid_parts } else { 0 };
+
     let kinds = [
         (task.parts_failed, "failed"),
         (paid_parts, "paid"),
@@ -164,6 +169,7 @@ fn parts_done(task: &TaskStatus) -> String {
         .filter(|(n, _)| *n > 0)
         .map(|(n, kind)| format!("{} {kind}", mesh30k_terminal::grouped((*n).into())))
         .collect();
+
     let done = if task.parts_done < task.parts {
         format!("{} of ", task.parts_done)
     } else {
@@ -278,6 +284,7 @@ pub(super) fn incomplete(task: &TaskStatus, part: u32) -> String {
             );
         }
     };
+
     // The reason for a lack of money already says how to continue.
     if task
         .failure
@@ -286,6 +293,7 @@ pub(super) fn incomplete(task: &TaskStatus, part: u32) -> String {
     {
         return cause;
     }
+
     let kept = match task.parts_done {
         0 => String::new(),
         _ => format!(", or fetch the finished ones with `mesh30k task result {id}`"),
@@ -307,6 +315,7 @@ pub(super) fn cancelled(task: &TaskStatus) -> String {
     } else {
         ""
     };
+
     let delay = match (task.state, &task.reason) {
         (TaskState::Cancelled | TaskState::Done, Some(reason))
             if is_paying(task) && task.failure.is_none() =>
@@ -341,6 +350,7 @@ pub(super) fn stopped_hint(task: &TaskStatus) -> String {
 pub(super) fn detached(task: &TaskStatus) -> Result<u8> {
     let mut out = Output::new(&json!({ "task": task }));
     out.line(task.id);
+
     let own_dir = task.work_dir.as_ref().and(results_dir());
     let files = match (&task.output_dir, own_dir) {
         (Some(dir), _) => format!(" Its files will appear in {dir}."),
@@ -350,6 +360,7 @@ pub(super) fn detached(task: &TaskStatus) -> Result<u8> {
         ),
         (None, None) => String::new(),
     };
+
     out.hint(format_args!(
         "The task runs in the background.{files} Wait for it and get its output with \
          `mesh30k task wait {}`.",
@@ -385,6 +396,7 @@ pub(super) fn whole(client: &ApiClient, task: &TaskStatus) -> Result<Value> {
         }
         Ok(())
     })?;
+
     let timeline = client.task_timeline(&task.id)?;
     let mut report = json!({ "task": task, "parts": [], "timeline": timeline });
     // `json!` would copy every part's stdout.

@@ -199,12 +199,14 @@ impl Request {
         } else {
             Listeners::bind(&self.job.port)?
         };
+
         let output = self.output.as_deref().map(path::absolute).transpose()?;
         let created_dir = output
             .as_deref()
             .and_then(|dir| dir.ancestors().take_while(|dir| !dir.exists()).last());
         let output_dir = self.checked_output_dir()?;
         let canonical_output = self.output.as_ref().map(fs::canonicalize).transpose()?;
+
         let selection = self.input.selection(
             self.job.project || !self.job.mount.is_empty(),
             canonical_output,
@@ -216,6 +218,8 @@ impl Request {
             None => self.input.division(kind, &selection, &self.args)?,
         };
         let line = self.command_line(kind, &division)?;
+
+        // Find the local files that the job gets.
         let current = || fs::canonicalize(".").context("cannot find the current directory");
         let project = self.job.project.then(current).transpose()?;
         let mut mounts = Mounts::read(project.as_deref(), &self.job.mounts(), kind, &selection)?;
@@ -225,6 +229,7 @@ impl Request {
                 note(message);
             }
         }
+
         if kind == Kind::Native {
             let current = current()?;
             let search = Search {
@@ -249,11 +254,14 @@ impl Request {
                 (_, None) => {}
             }
         }
+
         if self.job.project {
             mounts.note_surroundings(&self.args, &self.job.unsent_variables());
         }
 
         let client = self.client(session, &source)?;
+
+        // A stranger's host could read what a job gets, so these jobs need named hosts.
         if kind == Kind::Native
             && self.placement.remote
             && !client.status()?.kind.is_membership_closed()
@@ -272,6 +280,7 @@ impl Request {
                 "with --remote, any stranger could read this task's secrets; name hosts with --host"
             );
         }
+
         let wallet = self
             .payment
             .key
@@ -290,6 +299,7 @@ impl Request {
             secrets,
             ..self.options(session, &client)?
         };
+
         let mut spec = TaskSpec {
             options,
             ..source.store(&client)?
@@ -299,8 +309,10 @@ impl Request {
         mounts.note_omitted();
         spec.parts = self.input.store(&client, &division, kind, &line)?;
         part_files.store(&client, &mut spec.parts)?;
+
         spec.check()?;
         host_paths::check(&client, &mut spec)?;
+
         if let Some(purpose) = self.payment.purpose {
             payer::note_unattested(&client, wallet.as_ref(), purpose)?;
             note_giving_way(&spec, purpose);
@@ -312,6 +324,7 @@ impl Request {
                 self.payment.max_cost.unwrap_or(MAX_COST_DEFAULT),
             )?;
         }
+
         Ok(Prepared {
             client,
             spec,
@@ -332,6 +345,7 @@ impl Request {
         let Some(member) = via::choose(session, named, &self.after)? else {
             return session.home_node();
         };
+
         if self.placement.local || self.payment.key.is_some() {
             bail!(
                 "--local and --key do not work with --via; first run `mesh30k task wait`, and \
@@ -344,6 +358,7 @@ impl Request {
                 "--via works only for a native command, or a WebAssembly file or URL; remove --via"
             );
         }
+
         via::connect(session, member)
     }
 
@@ -393,12 +408,14 @@ impl Request {
             ),
             self.input.restriction(),
         ];
+
         let mut restrictions = own.into_iter().chain(self.job.restrictions());
         let Some((option, _, kinds)) =
             restrictions.find(|(_, is_given, kinds)| *is_given && !kinds.contains(&kind))
         else {
             return Ok(());
         };
+
         if let Some(name) = &self.program
             && kind == Kind::Agent
             && kinds.contains(&Kind::Native)
@@ -410,6 +427,7 @@ impl Request {
                  stdin, and no {option}. {hint}"
             );
         }
+
         let kinds: Vec<_> = kinds.iter().map(Kind::to_string).collect();
         bail!(
             "{option} applies only to {}, but this is {kind}; remove {option}",
@@ -427,6 +445,7 @@ impl Request {
             );
         }
         self.job.check_variables(division.columns())?;
+
         let drafts = division.drafts(kind);
         let is_repeated = matches!(division, Division::Array(_))
             && drafts.len() > 1
@@ -441,6 +460,7 @@ impl Request {
                  argument, as a seed"
             );
         }
+
         let module = self
             .program
             .iter()

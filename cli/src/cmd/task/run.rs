@@ -8,7 +8,7 @@ use std::time::Duration;
 use std::{io, thread};
 
 use anyhow::{Context as _, Result, anyhow};
-use mesh30k_api::tasks::{Program, TaskState, TaskStatus};
+use mesh30k_api::tasks::{Program, TaskSpec, TaskState, TaskStatus};
 use mesh30k_client::{ApiClient, ClientError};
 use mesh30k_ledger::types::Hash;
 use mesh30k_platform::process::is_hangup_ignored;
@@ -68,27 +68,9 @@ pub(crate) fn run(session: &Session, task: Prepared) -> Result<u8> {
         ports,
         listeners,
     } = task;
-    let submit = || match client.submit_task(&spec) {
-        Err(error @ ClientError::Unreachable { .. }) => Err(error).with_context(|| {
-            format!(
-                "task {} may have started; see `mesh30k task list`",
-                spec.id.short()
-            )
-        }),
-        Err(ClientError::Refused(problem)) if problem.status == 404 => {
-            let hint = match missing_agent_hint(&client, &spec.program) {
-                Some(hint) => format!(". {hint}"),
-                None => String::new(),
-            };
-            Err(anyhow!("{}{hint}", with_names(session, &problem.detail)))
-        }
-        Err(error @ ClientError::Refused(_)) => {
-            Err(anyhow!(with_names(session, &error.to_string())))
-        }
-        submitted => Ok(submitted?),
-    };
+
     if is_detached {
-        let task = submit()?;
+        let task = submit(session, &client, &spec)?;
         if matches!(&spec.program, Program::Native(program) if program.resources.gpus > 0 || !program.data.is_empty())
         {
             check_not_refused(session, &client, &task.id)?;
@@ -101,17 +83,20 @@ pub(crate) fn run(session: &Session, task: Prepared) -> Result<u8> {
         }
         return detach(&client, &task);
     }
+
     // Each of the two threads sends one event.
     let (sender, events) = sync_channel(2);
     let has_hung_up = on_interrupt(sender.clone())?;
-    let task = submit()?;
+    let task = submit(session, &client, &spec)?;
     listeners.forward(&client, task.id, 0)?;
+
     let mut delivery = Delivery::new(client.clone(), task.clone(), None, consent, session)?;
     let is_native = matches!(spec.program, Program::Native(_));
     if is_native {
         delivery.stream_live(&spec);
     }
     thread::spawn(move || drop(sender.send(Event::Delivered(Box::new(delivery.follow())))));
+
     let id = spec.id.short();
     let event = events.recv()?;
     // A closed terminal may also have broken the delivery, which must not cancel the task.
@@ -119,6 +104,7 @@ pub(crate) fn run(session: &Session, task: Prepared) -> Result<u8> {
         save_in_background(&client, &task)?;
         signal_hook::low_level::emulate_default_handler(SIGHUP)?;
     }
+
     match event {
         Event::Delivered(delivery) => match *delivery {
             Err(error) if error.is::<ClosedStdout>() => cancel(&client, &spec.id).and(Err(error)),
@@ -146,6 +132,29 @@ pub(crate) fn run(session: &Session, task: Prepared) -> Result<u8> {
             }
             Ok(ExitCode::Interrupted as u8)
         }
+    }
+}
+
+/// Submits the task. An error says what to do next, and calls members by their names.
+fn submit(session: &Session, client: &ApiClient, spec: &TaskSpec) -> Result<TaskStatus> {
+    match client.submit_task(spec) {
+        Err(error @ ClientError::Unreachable { .. }) => Err(error).with_context(|| {
+            format!(
+                "task {} may have started; see `mesh30k task list`",
+                spec.id.short()
+            )
+        }),
+        Err(ClientError::Refused(problem)) if problem.status == 404 => {
+            let hint = match missing_agent_hint(client, &spec.program) {
+                Some(hint) => format!(". {hint}"),
+                None => String::new(),
+            };
+            Err(anyhow!("{}{hint}", with_names(session, &problem.detail)))
+        }
+        Err(error @ ClientError::Refused(_)) => {
+            Err(anyhow!(with_names(session, &error.to_string())))
+        }
+        submitted => Ok(submitted?),
     }
 }
 
@@ -237,11 +246,13 @@ fn on_interrupt(events: SyncSender<Event>) -> Result<Arc<AtomicBool>> {
     let mut signals =
         Signals::new([SIGINT, SIGTERM]).context("cannot install the signal handler")?;
     let has_hung_up = Arc::new(AtomicBool::new(false));
+
     // A handler would override `nohup`.
     if matches!(is_hangup_ignored(), Ok(false)) {
         signal_hook::flag::register(SIGHUP, Arc::clone(&has_hung_up))?;
         signals.add_signal(SIGHUP)?;
     }
+
     thread::spawn(move || {
         let mut received = signals.forever();
         received.next();

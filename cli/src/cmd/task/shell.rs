@@ -52,6 +52,7 @@ impl ShellArgs {
     pub(super) fn run(self, session: &Session) -> Result<u8> {
         require_text("a shell has no JSON form; omit --json")?;
         let (client, task) = self.part.find(session)?;
+
         let mut streams = LocalStreams::open(false)?;
         let has_terminal = io::stdin().is_terminal() && streams.stdout.is_terminal();
         let kind = std::env::var("TERM").unwrap_or_else(|_| "xterm".to_owned());
@@ -59,6 +60,7 @@ impl ShellArgs {
             .then(window_size)
             .transpose()?
             .map(|size| Terminal { kind, size });
+
         let tunnel = open(
             &client,
             task.id,
@@ -74,6 +76,7 @@ impl ShellArgs {
             streams.stdout = ByteStream::unfiltered_stdout()?;
         }
         let _raw_mode = has_terminal.then(RawMode::enter).transpose()?;
+
         tokio::runtime::Builder::new_current_thread()
             .enable_all()
             .build()?

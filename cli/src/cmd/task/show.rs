@@ -93,6 +93,7 @@ impl TaskView {
             PartsOverview::default()
         };
         let is_running = task.progress.count(PartStatus::Running) > 0;
+
         let failed = overview
             .notable
             .iter()
@@ -110,6 +111,7 @@ impl TaskView {
             }
             tail.lines(QUOTED_LINES_MAX)
         });
+
         Ok(Self {
             now: TimeMs(wall_ms()),
             usage: if is_running {
@@ -164,6 +166,7 @@ impl TaskView {
         let owed = task.bill.owed_uftns;
         let parts = count(task.parts as usize, "part");
         let unverified = report::unverified_parts(task);
+
         let mut fields = vec![
             ("task", Some(task.id.to_string())),
             ("name", task.name.clone()),
@@ -213,6 +216,7 @@ impl TaskView {
             ("credits", report::credits(&task.bill)),
             ("warning", report::liars(task).as_ref().map(named)),
         ];
+
         fields.extend(
             task.warnings
                 .iter()
@@ -267,6 +271,7 @@ impl TaskView {
             .fold(self.overview.cpu_us, u64::saturating_add);
         let peaks = self.usage.iter().map(|usage| usage.peak_memory_bytes);
         let peak_bytes = peaks.fold(self.overview.peak_memory_bytes, u64::max);
+
         let scope = if self.task.parts > 1 {
             " in the largest part"
         } else {
@@ -279,6 +284,7 @@ impl TaskView {
             .into_iter()
             .chain(memory)
             .reduce(|cpu, memory| format!("{cpu}, {memory}"))?;
+
         let started = [
             PartStatus::Running,
             PartStatus::Paused,
@@ -312,10 +318,13 @@ impl TaskView {
 
         let cells: Vec<_> = rows.iter().map(|row| self.cells(row)).collect();
         let Some(first) = cells.first() else { return };
+
+        // Keep only the columns that have a value in some row.
         let columns: Vec<usize> = (0..first.len())
             .filter(|at| cells.iter().any(|row| row[*at].1.is_some()))
             .collect();
         let headings: Vec<&str> = columns.iter().map(|at| first[*at].0).collect();
+
         let is_text = |heading: &str| matches!(heading, "input" | "state" | "node");
         let right: Vec<usize> = (0..headings.len())
             .filter(|at| !is_text(headings[*at]))
@@ -326,6 +335,7 @@ impl TaskView {
                 .map(|at| or_dash(row[*at].1.as_ref()))
                 .collect()
         });
+
         out.line("");
         out.table(&headings, &right, table.collect());
         let hidden = (self.task.parts as usize).saturating_sub(rows.len());
@@ -348,6 +358,7 @@ impl TaskView {
                 .find(|it| it.part == row.part)
                 .map(|it| (it.wall_us, it.cpu_us, it.peak_memory_bytes)),
         };
+
         let origin = match run {
             Some(run) if run.is_verified => ", verified",
             Some(run) if !run.cost_uftns.is_zero() => ", not verified",
@@ -355,11 +366,13 @@ impl TaskView {
             _ => "",
         };
         let node = row.host.map(|host| self.names.of_node(host));
+
         // The host's own figure omits suspensions.
         let time = match usage {
             Some((wall_us, ..)) => Some(run_time(wall_us)),
             None => row.time.map(|time| SpanMs(time.ran_ms).to_string()),
         };
+
         vec![
             ("part", Some(row.part.to_string())),
             (
@@ -415,10 +428,12 @@ impl TaskView {
         if self.overview.notable.iter().any(has_error) {
             out.line("");
         }
+
         for row in self.overview.notable.iter().filter(|row| has_error(row)) {
             if let Some(result) = &row.result {
                 higher_limits.add(&result.exit, task.resources);
             }
+
             // The host of a part that waits is its next one.
             let place = row
                 .host
@@ -438,6 +453,7 @@ impl TaskView {
                     .map(|line| format!("  | {line}")),
             );
         }
+
         if task.group.is_none() && task.parts_failed > 0 && task.state.has_ended() {
             out.hint(higher_limits.advice(&task.id.short()));
         }
@@ -446,9 +462,11 @@ impl TaskView {
     /// Lists what has happened. The routine steps of many parts would hide the rest, so they need
     /// `is_verbose`.
     fn write_timeline(&self, out: &mut Output, is_verbose: bool) {
-        let is_shown =
-            |entry: &&TimelineEntry| is_verbose || self.task.parts == 1 || !is_routine(entry.stage);
-        let row = |entry: &TimelineEntry| {
+        let shown = self
+            .timeline
+            .iter()
+            .filter(|entry| is_verbose || self.task.parts == 1 || !is_routine(entry.stage));
+        let rows = shown.map(|entry| {
             let ms = entry.at.since_ms(self.task.created);
             let time = format!("+{}.{:03} s", ms / 1_000, ms % 1_000);
             vec![
@@ -457,8 +475,9 @@ impl TaskView {
                 entry.stage.to_string(),
                 self.names.replace_in(&entry.detail),
             ]
-        };
-        let mut rows: Vec<Vec<String>> = self.timeline.iter().filter(is_shown).map(row).collect();
+        });
+        let mut rows: Vec<Vec<String>> = rows.collect();
+
         if rows.len() > ENTRIES_MAX {
             let hidden = ENTRIES_MAX / 2..rows.len() - ENTRIES_MAX / 2;
             let gap = format!(
@@ -470,6 +489,7 @@ impl TaskView {
                 [vec!["...".to_owned(), String::new(), String::new(), gap]],
             );
         }
+
         out.line("");
         out.table(&["time", "part", "stage", "detail"], &[0, 1], rows);
     }
@@ -514,6 +534,7 @@ fn reserved(request: ResourceRequest) -> String {
         Some(bytes) => units::size(bytes),
         None => "the host's default memory".to_owned(),
     };
+
     let mut items = vec![count(request.cpus as usize, "core"), memory];
     if let Some(bytes) = request.gpu_memory_bytes {
         items.push(format!("{} of a GPU", units::size(bytes)));
@@ -525,6 +546,7 @@ fn reserved(request: ResourceRequest) -> String {
             .time_ms
             .map(|time_ms| format!("at most {}", SpanMs(time_ms))),
     );
+
     format!("{} for each part", items.join(", "))
 }
 
@@ -537,6 +559,7 @@ fn cost(task: &TaskStatus) -> String {
     if !task.state.has_ended() && is_free(bill) {
         return "nothing so far".to_owned();
     }
+
     let Some(call) = task.model_call else {
         let fuel = if bill.fuel == 0 {
             String::new()
@@ -545,6 +568,7 @@ fn cost(task: &TaskStatus) -> String {
         };
         return format!("{}{fuel}", report::cost(bill));
     };
+
     let price = if is_free(bill) {
         "free".to_owned()
     } else {
@@ -585,6 +609,7 @@ fn carbon_sources(bill: &Bill, is_native: bool) -> Vec<Field> {
             Some(method) if is_native => method.describe(),
             _ => ESTIMATE_METHOD.to_owned(),
         };
+
         fields.extend([
             ("extra", (bill.extra_runs > 0).then_some(extra)),
             (
@@ -601,6 +626,7 @@ fn carbon_sources(bill: &Bill, is_native: bool) -> Vec<Field> {
             ("grid", Some(report::source(source).to_owned())),
         ]);
     }
+
     // The estimate of a native job is its host's report.
     if let Some(method) = bill.energy_method.filter(|_| !is_native) {
         let energy = units::energy(bill.reported_energy_mj);

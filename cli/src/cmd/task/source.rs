@@ -99,6 +99,7 @@ impl Source {
                 UsageError(format!("`{text}` is not a built-in program; use {names}"))
             })?);
         }
+
         let path = Path::new(text);
         // An attached agent often has the name of its script, so a plain word is a file only if
         // that file is a module.
@@ -116,9 +117,11 @@ impl Source {
             Err(error) if is_path => return Err(error),
             Err(_) => {}
         }
+
         if let Ok(hash) = text.parse() {
             return Ok(Self::Blob(hash));
         }
+
         let (name, owner) = match text.split_once('@') {
             Some((name, owner)) => (name, Some(owner)),
             None => (text, None),
@@ -129,20 +132,21 @@ impl Source {
         };
         if query.skill.is_none() {
             let hint = native_hint(text, &[]);
-            let invalid = || {
+            query.name = Some(name.parse().map_err(|_| {
                 UsageError(format!(
                     "`{text}` is not a file, a URL, a blob hash or a name. {hint}"
                 ))
-            };
-            query.name = Some(name.parse().map_err(|_| invalid())?);
+            })?);
         }
         query
             .check()
             .map_err(|error| UsageError(error.to_string()))?;
+
         if owner == Some("*") {
             query.pool = Some(Pool::Any);
             return Ok(Self::Agent(query));
         }
+
         query.owner = owner.map(|owner| session.account(owner)).transpose()?;
         if let Some(name) = query.name
             && let Some(program) = Published::find(&session.home_client()?, name, query.owner)?
@@ -200,6 +204,7 @@ impl Source {
                 return Ok(task);
             }
         };
+
         let task = wasm_task(
             name.strip_suffix(".wasm").unwrap_or(&name),
             module,
@@ -223,26 +228,28 @@ fn native_task(command: &str) -> TaskSpec {
 
 /// Returns a sentence that shows how to run `command` as a native job.
 pub(super) fn native_hint(command: &str, args: &[String]) -> String {
-    let quoted = |word: &str| {
-        let is_plain = !word.is_empty()
-            && word
-                .chars()
-                .all(|c| c.is_alphanumeric() || "._-+/=:@{}".contains(c));
-        if is_plain {
-            word.to_owned()
-        } else {
-            format!("'{}'", word.replace('\'', r"'\''"))
-        }
-    };
     let words: Vec<_> = [command]
         .into_iter()
         .chain(args.iter().map(String::as_str))
-        .map(quoted)
+        .map(shell_word)
         .collect();
     format!(
         "To run a native program, put it after `--`: mesh30k run [OPTIONS] -- {}",
         words.join(" ")
     )
+}
+
+/// Quotes `word` for a POSIX shell, unless that is unnecessary.
+fn shell_word(word: &str) -> String {
+    let is_plain = !word.is_empty()
+        && word
+            .chars()
+            .all(|c| c.is_alphanumeric() || "._-+/=:@{}".contains(c));
+    if is_plain {
+        word.to_owned()
+    } else {
+        format!("'{}'", word.replace('\'', r"'\''"))
+    }
 }
 
 /// Suggests what the user meant, after the node has found no agent for `program`.
@@ -254,6 +261,7 @@ pub(super) fn missing_agent_hint(client: &ApiClient, program: &Program) -> Optio
         return None;
     };
     let wanted = wanted.to_string();
+
     // The caller reports the node's refusal, with or without a hint.
     let cheapest = client.sellers(None).ok()?;
     let by_name = FindParams {
@@ -262,6 +270,7 @@ pub(super) fn missing_agent_hint(client: &ApiClient, program: &Program) -> Optio
         ..FindParams::default()
     };
     let namesakes = client.call(routes::FIND_AGENTS.query(&by_name)).ok()?;
+
     let names = cheapest
         .into_iter()
         .chain(namesakes)
@@ -282,6 +291,7 @@ fn parse_url(text: &str) -> Result<Source, UsageError> {
         Some(digits) => digits.to_ascii_lowercase().parse().map(Checksum::Sha256),
         None => fragment.to_ascii_lowercase().parse().map(Checksum::Blake3),
     };
+
     checksum.map(|checksum| Source::Url(url.to_owned(), checksum)).map_err(|_| {
         UsageError(format!(
             "the URL needs a hash of 64 hexadecimal digits, so that the download can be verified; \
@@ -309,6 +319,7 @@ pub(crate) fn check_file(path: &Path) -> Result<()> {
             JobError::ModuleTooLarge(metadata.len())
         );
     }
+
     let mut header = Vec::new();
     let read = File::open(path).and_then(|file| file.take(HEADER_BYTES).read_to_end(&mut header));
     read.with_context(|| format!("cannot read {shown}"))?;
@@ -335,6 +346,7 @@ fn store_download(client: &ApiClient, url: &str, checksum: Checksum) -> Result<B
     {
         return Ok(blob);
     }
+
     let blob = client.put_blob_bytes(&download(url, checksum)?)?;
     if let Checksum::Sha256(sha256) = checksum {
         // Without the alias, the next run only downloads the module again.
@@ -353,6 +365,7 @@ fn alias_file(sha256: &Hash) -> Result<PathBuf> {
 fn download(url: &str, checksum: Checksum) -> Result<Vec<u8>> {
     note(format_args!("downloading {url}"));
     let bytes = fetch(url, MODULE_BYTES_MAX, DOWNLOAD_TIMEOUT)?;
+
     let (algorithm, expected, found) = match checksum {
         Checksum::Blake3(expected) => ("BLAKE3", expected, Hash::of(&bytes)),
         Checksum::Sha256(expected) => ("SHA-256", expected, Hash(Sha256::digest(&bytes).into())),
@@ -363,6 +376,7 @@ fn download(url: &str, checksum: Checksum) -> Result<Vec<u8>> {
              (#HEX is BLAKE3, and #sha256=HEX is SHA-256)"
         );
     }
+
     check_module_header(&bytes).map_err(|error| anyhow!("cannot run {url}: {error}"))?;
     Ok(bytes)
 }

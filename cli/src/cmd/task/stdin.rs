@@ -36,14 +36,18 @@ pub(super) fn lend<T>(
             .context("cannot read stdin")?,
     );
     let own = stdin.metadata()?;
+
     if own.is_file() {
         let start = stdin.stream_position()?;
         let consumed = consume(&mut stdin);
+
+        // A shell loop is reading this file, so put its position back.
         if start > 0 {
             stdin.seek(SeekFrom::Start(start))?;
         }
         return consumed;
     }
+
     // In `producer | mesh30k run`, the shell has another stdin. Without /proc, only native jobs are
     // worth a false hint.
     let is_shared = match fs::metadata(format!("/proc/{}/fd/0", parent_id())) {
@@ -53,6 +57,7 @@ pub(super) fn lend<T>(
     if !is_shared {
         return consume(&mut stdin);
     }
+
     let head = read_head(&stdin).context("cannot read stdin")?;
     let consumed = consume(&mut head.as_slice().chain(&stdin));
     if !head.is_empty() && (head.len() as u64 > PIPE_BYTES_MAX || refill(&head).is_err()) {

@@ -50,41 +50,42 @@ impl Table {
                 "this is not a text file in UTF-8; to give a job one file, use --input or --mount"
             );
         }
+
         let text = text.replace("\r\n", "\n").replace('\r', "\n");
         let first = text
             .lines()
             .find(|line| !line.trim().is_empty())
             .context("the file is empty")?;
+
+        // Guess the delimiter from the first line, outside quotes.
         let unquoted: String = first.split('"').step_by(2).collect();
         let frequent = DELIMITERS
             .into_iter()
             .max_by_key(|it| unquoted.matches(char::from(*it)).count());
         let delimiter = frequent.filter(|_| extension != "tsv").unwrap_or(b'\t');
-        let is_named = |word: &str| {
-            let columns = [word.to_owned()];
-            let uses = |arg: &String| {
-                Template::with_columns(arg, &columns)
-                    .placeholders()
-                    .any(|it| it == Placeholder::Column(0))
-            };
-            looks_like_column(&word.replace(' ', "_")) && args.iter().any(uses)
-        };
+
         let mut words = first
             .split(char::from(delimiter))
             .map(|word| word.trim().trim_matches('"'));
-        let has_header = matches!(extension, "csv" | "tsv") || words.any(is_named);
+        let has_header =
+            matches!(extension, "csv" | "tsv") || words.any(|word| is_used_column(word, args));
+
         let table = if has_header {
             Self::with_header(&text, delimiter)?
         } else {
             Self::of_lines(&text)
         };
+
         table.check_arguments(args, has_header)?;
         table.check_rows()?;
         Ok(table)
     }
 
     fn of_lines(text: &str) -> Self {
-        let row = |(line, value): (usize, &str)| {
+        let lines = (1..)
+            .zip(text.lines().map(str::trim))
+            .filter(|(_, value)| !value.is_empty());
+        let rows = lines.take(PARTS_MAX + 1).map(|(line, value)| {
             let path = Path::new(value);
             let stem = path
                 .file_stem()
@@ -98,13 +99,11 @@ impl Table {
                         .to_owned(),
                 ],
             }
-        };
-        let lines = (1..)
-            .zip(text.lines().map(str::trim))
-            .filter(|(_, value)| !value.is_empty());
+        });
+
         Self {
             columns: vec![String::new(), "name".to_owned()],
-            rows: lines.take(PARTS_MAX + 1).map(row).collect(),
+            rows: rows.collect(),
         }
     }
 
@@ -118,6 +117,7 @@ impl Table {
         let lines = (1..)
             .zip(text.lines())
             .filter(|(_, content)| !content.is_empty());
+
         // The last newline ends up in a value if its quote is still open.
         let ended = format!("{text}\n");
         let mut rows: Vec<Row> = Vec::new();
@@ -126,6 +126,7 @@ impl Table {
             if record.iter().any(|cell| cell.contains('\n')) {
                 bail!("a quote in line {line} is not closed; a value cannot have several lines");
             }
+
             let cells: Vec<_> = record.iter().map(|cell| cell.trim().to_owned()).collect();
             if cells.iter().all(String::is_empty) {
                 continue;
@@ -140,11 +141,13 @@ impl Table {
                     header.cells.len()
                 );
             }
+
             rows.push(Row { line, cells });
             if rows.len() > PARTS_MAX + 1 {
                 break;
             }
         }
+
         let mut rows = rows.into_iter();
         Ok(Self {
             columns: rows.next().context("the file is empty")?.cells,
@@ -186,6 +189,7 @@ impl Table {
             "write {} for each line of a list, or add a first line that names the columns"
                 .to_owned()
         };
+
         let mut uses_column = false;
         for arg in args {
             let template = Template::with_columns(arg, &self.columns);
@@ -195,6 +199,7 @@ impl Table {
                      {{{{{word}}}}}"
                 );
             }
+
             for used in template
                 .placeholders()
                 .filter(|used| *used != Placeholder::Index)
@@ -207,6 +212,7 @@ impl Table {
                 }
                 uses_column = true;
             }
+
             if let Some(name) = names
                 .iter()
                 .find(|name| has_header && arg.contains(&format!("${name}")))
@@ -216,6 +222,7 @@ impl Table {
                 ));
             }
         }
+
         if !uses_column {
             bail!(
                 "the command uses no value of this file; {choices}. To give a job the whole file, \
@@ -228,23 +235,14 @@ impl Table {
     /// Returns the part of each row. It is named after as few leading values as tell the rows
     /// apart.
     pub(super) fn drafts(&self) -> Vec<Draft> {
-        // A slash would put the part's files into a subdirectory of `--out`.
-        let label = |cells: &[String]| -> String {
-            cells
-                .join(",")
-                .replace(['/', '\\'], "_")
-                .chars()
-                .take(NAME_CHARS_MAX)
-                .collect()
-        };
-        let is_enough = |width: &usize| {
+        let width = (1..=self.columns.len().min(NAME_CHARS_MAX)).find(|width| {
             let mut seen = BTreeSet::new();
             self.rows
                 .iter()
                 .all(|row| seen.insert(label(&row.cells[..*width])))
-        };
-        let width = (1..=self.columns.len().min(NAME_CHARS_MAX)).find(is_enough);
-        let draft = |(index, row): (usize, &Row)| Draft {
+        });
+
+        let drafts = self.rows.iter().enumerate().map(|(index, row)| Draft {
             name: match width {
                 Some(width) => label(&row.cells[..width]),
                 None => format!("{},{index}", label(&row.cells[..1])),
@@ -254,9 +252,31 @@ impl Table {
                 cells: row.cells.clone(),
                 ..Values::default()
             },
-        };
-        self.rows.iter().enumerate().map(draft).collect()
+        });
+        drafts.collect()
     }
+}
+
+/// Returns whether `word` could be the name of a column, and an argument has its placeholder.
+fn is_used_column(word: &str, args: &[String]) -> bool {
+    let columns = [word.to_owned()];
+    looks_like_column(&word.replace(' ', "_"))
+        && args.iter().any(|arg| {
+            Template::with_columns(arg, &columns)
+                .placeholders()
+                .any(|it| it == Placeholder::Column(0))
+        })
+}
+
+/// Joins values into the name of a part.
+fn label(cells: &[String]) -> String {
+    // A slash would put the part's files into a subdirectory of `--out`.
+    cells
+        .join(",")
+        .replace(['/', '\\'], "_")
+        .chars()
+        .take(NAME_CHARS_MAX)
+        .collect()
 }
 
 #[cfg(test)]

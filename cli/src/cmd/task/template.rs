@@ -91,6 +91,7 @@ impl Template {
     pub(super) fn with_columns(arg: &str, columns: &[String]) -> Self {
         let is_json = arg != "{}" && serde_json::from_str::<IgnoredAny>(arg).is_ok();
         let may_be_column = |word: &str| !columns.is_empty() && looks_like_column(word);
+
         let mut template = Self::default();
         let mut rest = arg;
         while let Some(next) = rest.chars().next() {
@@ -99,6 +100,7 @@ impl Template {
                 && (Placeholder::named(word, columns).is_some() || may_be_column(word))
                 && let Some(after) = after.strip_prefix('}')
             {
+                // Doubled braces stand for the text itself.
                 template.tail.extend(["{", word, "}"]);
                 rest = after;
             } else if let Some((word, after)) = braced(rest)
@@ -144,6 +146,7 @@ impl Template {
         let mut words = Vec::new();
         let mut word = Self::default();
         let mut is_redirected = false;
+
         let pieces = self
             .pieces
             .iter()
@@ -162,10 +165,12 @@ impl Template {
                 }
                 is_redirected |= letter == '>';
             }
+
             word.pieces.extend(
                 placeholder.map(|placeholder| (std::mem::take(&mut word.tail), placeholder)),
             );
         }
+
         words.push((word, is_redirected));
         words.retain(|(word, _)| !word.is_constant());
         words

@@ -145,6 +145,7 @@ impl Mounts {
             ..selection.clone()
         };
         let is_project = project.is_some();
+
         let mut layers = Vec::new();
         let mut omitted = Omissions::new();
         if let Some(root) = project {
@@ -153,6 +154,7 @@ impl Mounts {
             layers.push((String::new(), files));
             omitted = left_out;
         }
+
         for MountArg { local, destination } in args {
             let shown = local.display();
             if (!is_project && is_below(destination, OUT))
@@ -163,6 +165,7 @@ impl Mounts {
                      {shown}:DEST"
                 );
             }
+
             let canonical =
                 fs::canonicalize(local).with_context(|| format!("cannot mount {shown}"))?;
             omitted.retain(|path, _| !path.starts_with(without_dot(local)));
@@ -177,6 +180,7 @@ impl Mounts {
                 ));
                 continue;
             }
+
             if !canonical.is_file() {
                 bail!("cannot mount {shown}: it is neither a directory nor a regular file");
             }
@@ -192,6 +196,7 @@ impl Mounts {
                 BTreeMap::from([(name.to_owned(), LocalEntry::File(local.clone()))]),
             ));
         }
+
         Ok(Self {
             layers,
             omitted,
@@ -308,6 +313,7 @@ impl Mounts {
             if kind == Kind::Native && position == 0 && !arg.contains('/') {
                 continue;
             }
+
             // A word inside code may only look like a path, so it gets no more than a hint.
             if is_code(arg, &args[..position]) {
                 let words = arg.split(ends_word);
@@ -319,6 +325,7 @@ impl Mounts {
                     reference(path, current, &mounted, self.is_project()).is_some()
                 }));
             }
+
             for path in [arg, option_value(arg)]
                 .into_iter()
                 .filter_map(constant_path)
@@ -336,6 +343,7 @@ impl Mounts {
                 }
             }
         }
+
         unsent.retain(|path| !relative(path).is_some_and(|name| named.contains_key(&name)));
         let mut notices: Vec<_> = unsent
             .iter()
@@ -347,6 +355,7 @@ impl Mounts {
                 .filter(|_| kind == Kind::Native)
                 .and_then(|command| command_hint(command, current)),
         );
+
         if !named.is_empty() {
             notices.insert(
                 0,
@@ -372,6 +381,7 @@ impl Mounts {
                 tree: client.put_blob_bytes(&tree.to_bytes())?,
             })
         };
+
         // A native job may have a directory `tmp`, which is no valid mount point.
         if self.layers.len() > LAYERS_MAX || self.layers.iter().any(|(dir, _)| is_below(dir, TMP)) {
             return Ok(vec![store("", &self.merged())?]);
@@ -438,12 +448,14 @@ fn reference(
             inner.is_empty() || inner == TMP || SYSTEM_DIRS.iter().any(|dir| is_below(inner, dir));
         return (!is_system).then_some(Reference::Unsent);
     };
+
     // The job has stand-ins for the programs of the project's environment.
     let bin = Path::new(&name).parent().filter(|dir| dir.ends_with("bin"));
     let prefix = bin.and_then(Path::parent);
     if is_project && prefix.is_some_and(|dir| is_environment(&current.join(dir))) {
         return None;
     }
+
     // Nothing can be mounted below a link, so a path that leads through one stands for its target.
     let inner = target.strip_prefix(current).ok();
     let is_link = |name: &str| matches!(mounted.get(name), Some(LocalEntry::Link { .. }));
@@ -455,6 +467,7 @@ fn reference(
         .and_then(Path::to_str)
         .filter(|_| has_link)
         .map_or(name, str::to_owned);
+
     let is_output = |path: &Path| !is_project && path.starts_with(OUT);
     let first_inside = mounted.range(format!("{name}/")..).next();
     let is_mounted =
@@ -462,6 +475,7 @@ fn reference(
     if name.is_empty() || is_mounted || is_output(name.as_ref()) {
         return None;
     }
+
     // An argument may name a secret only to exclude it, so that is no request to send it.
     let is_secret = [&current.join(path), &target]
         .into_iter()

@@ -154,6 +154,7 @@ fn read_entries(archive: &mut File) -> Result<Vec<(String, Entry)>> {
         .stream_position()?
         .saturating_add(index.stdout_bytes)
         .saturating_add(index.stderr_bytes);
+
     let empty = index
         .directories
         .iter()
@@ -177,6 +178,7 @@ fn read_entries(archive: &mut File) -> Result<Vec<(String, Entry)>> {
         }
         offset = offset.saturating_add(bytes);
     }
+
     entries.extend(directories.into_iter().map(|path| (path, Entry::Directory)));
     Ok(entries)
 }

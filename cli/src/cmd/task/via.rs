@@ -31,6 +31,7 @@ pub(super) fn choose(
     if after.is_empty() {
         return Ok(named);
     }
+
     let home = session.home_node()?;
     let own = super::payer::node_id(&home)?;
     let mut chosen = named;
@@ -43,6 +44,7 @@ pub(super) fn choose(
         } else {
             client_of(home.clone(), Some(&task.id))?
         };
+
         let keeper = client.via().map_or(own, |via| via.member);
         let wanted = *chosen.get_or_insert(keeper);
         ensure!(
@@ -53,6 +55,7 @@ pub(super) fn choose(
             session.node_label(keeper)
         );
     }
+
     let chosen = chosen.filter(|member| *member != own);
     if let (None, Some(member)) = (named, chosen) {
         note(format_args!(
@@ -70,10 +73,12 @@ pub(super) fn connect(session: &Session, member: NodeId) -> Result<ApiClient> {
     if member == own.node {
         return Ok(home);
     }
+
     let client = home.through(Via {
         member,
         dir: records_of(&own)?.join(member.0.to_string()),
     });
+
     // An empty upload changes nothing, and needs the same rights as a task.
     let probe = client.call(routes::PREPARE_UPLOAD.with(&BlobRefs { blobs: Vec::new() }));
     probe.with_context(|| {
@@ -94,9 +99,11 @@ pub(super) fn members(home: &ApiClient) -> Result<Vec<ApiClient>> {
     let Some(own) = own_member(home)? else {
         return Ok(Vec::new());
     };
+
     let dir = records_of(&own)?;
     let entries =
         if_present(fs::read_dir(&dir)).with_context(|| format!("cannot read {}", dir.display()))?;
+
     let mut clients = Vec::new();
     for entry in entries.into_iter().flatten() {
         let entry = entry?;
@@ -116,6 +123,7 @@ pub(super) fn find(session: &Session, prefix: &str) -> Result<(ApiClient, TaskSt
     let members = members(&home)?;
     let mut candidates = with_record(&members, prefix)?;
     candidates.push(home);
+
     let mut found = Vec::new();
     let mut unknown = None;
     for client in candidates {
@@ -129,6 +137,7 @@ pub(super) fn find(session: &Session, prefix: &str) -> Result<(ApiClient, TaskSt
             Err(error) => return Err(error.into()),
         }
     }
+
     // The task may have been submitted from another home directory.
     if found.is_empty() {
         let answers = in_parallel(&members, |client| {
@@ -136,6 +145,7 @@ pub(super) fn find(session: &Session, prefix: &str) -> Result<(ApiClient, TaskSt
         });
         found.extend(answers.into_iter().flatten());
     }
+
     ensure!(
         found.len() <= 1,
         "several task ids start with {prefix}; add more digits"

@@ -21,6 +21,7 @@ pub(super) fn pay(session: &Session, path: &Path, key: &str) -> Result<Output> {
     let wrong = |bad_lines: BadLines| UsageError(format!("{}: {bad_lines}", path.display()));
     let payments = payments::read(&read_text(path, FILE_BYTES_MAX)?).map_err(wrong)?;
     let transfers = resolve(session, &payments).map_err(wrong)?;
+
     let total = transfers
         .iter()
         .try_fold(Uftns::ZERO, |sum, item| sum.checked_add(item.amount));
@@ -33,6 +34,7 @@ pub(super) fn pay(session: &Session, path: &Path, key: &str) -> Result<Output> {
     if session.is_dry_run() {
         emit(preview(&payments, &transfers, total))?;
     }
+
     let count = transfers.len();
     let submitted = session.submit(key, Operation::BatchTransfer(BatchTransfer { transfers }));
     let submitted = submitted.map_err(|error| {
@@ -46,6 +48,7 @@ pub(super) fn pay(session: &Session, path: &Path, key: &str) -> Result<Output> {
     let Some(row) = submitted? else {
         return Ok(Output::empty());
     };
+
     let mut out = Output::new(&row);
     out.line(format!(
         "paid {total} in a batch of {count} payments: final in block {}, id {}",

@@ -64,18 +64,18 @@ impl Key {
             Self::List => {
                 let rows: Vec<KeyRow> = keystore.list()?.iter().map(row).collect();
                 let mut out = Output::new(&rows);
-                let cells = |row: KeyRow| {
+                let cells = rows.into_iter().map(|row| {
                     vec![
                         row.name,
                         row.account,
                         row.kind.to_string(),
                         or_dash(row.public_key),
                     ]
-                };
+                });
                 out.table(
                     &["name", "account", "kind", "public key"],
                     &[],
-                    rows.into_iter().map(cells).collect(),
+                    cells.collect(),
                 );
                 Ok(out)
             }

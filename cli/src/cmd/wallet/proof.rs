@@ -103,11 +103,13 @@ impl ProofRequest {
                 )
             }
         };
+
         let receipt = session.client()?.call(proof)?;
         ensure!(
             receipt.key == key,
             "the node returned a proof for a different key than requested"
         );
+
         create(&self.out, &serde_json::to_string_pretty(&receipt)?)?;
         let mut out = Output::new(&receipt);
         out.line(format!(
@@ -132,6 +134,7 @@ pub(crate) fn verify(file: &Path, genesis: &Path) -> Result<Output> {
     let genesis: Genesis = read_json(genesis)?;
     let text = read_text(file, FILE_BYTES_MAX)?;
     let value: Value = parse(file, &text)?;
+
     let has = |field: &str| value.get(field).is_some();
     match (has("transaction"), has("state_proof")) {
         (true, false) => verify_receipt(&parse(file, &text)?, &genesis),
@@ -146,12 +149,14 @@ pub(crate) fn verify(file: &Path, genesis: &Path) -> Result<Output> {
 
 fn verify_receipt(receipt: &Receipt, genesis: &Genesis) -> Result<Output> {
     receipt.verify(genesis).context("the receipt is invalid")?;
+
     let proven = ProvenTransaction {
         id: receipt.id(),
         is_executed: receipt.outcome.is_executed(),
         rejection: receipt.outcome.rejection().map(ToString::to_string),
         block: ProvenBlock::of(&receipt.finality, genesis)?,
     };
+
     let mut out = Output::new(&proven);
     out.line(format!(
         "valid: transaction {} is final in block {} of chain {} and was {}",
@@ -170,6 +175,7 @@ fn verify_receipt(receipt: &Receipt, genesis: &Genesis) -> Result<Output> {
 fn verify_state(receipt: &StateReceipt, genesis: &Genesis) -> Result<Output> {
     let nothing = "the state proof is invalid";
     let value = receipt.verify(genesis).context(nothing)?;
+
     let account = receipt.account_id();
     let balance = match account {
         Some(_) => receipt
@@ -181,6 +187,7 @@ fn verify_state(receipt: &StateReceipt, genesis: &Genesis) -> Result<Output> {
     let (kind, record) = value
         .and_then(|value| export::record(&receipt.key, value))
         .unzip();
+
     let proven = ProvenKey {
         key: hex::encode(&receipt.key),
         account,
@@ -190,6 +197,7 @@ fn verify_state(receipt: &StateReceipt, genesis: &Genesis) -> Result<Output> {
         record,
         block: ProvenBlock::of(&receipt.finality, genesis)?,
     };
+
     let mut out = Output::new(&proven);
     let height = proven.block.height;
     let chain = proven.block.chain;
@@ -215,6 +223,7 @@ fn verify_state(receipt: &StateReceipt, genesis: &Genesis) -> Result<Output> {
             }
         }
     }
+
     proven.block.write(&mut out);
     Ok(out)
 }
@@ -250,6 +259,7 @@ impl ProvenBlock {
                 .collect::<Vec<_>>()
                 .join(", ")
         };
+
         out.line(format!("block time {}", self.time));
         if self.kept_by_operators {
             out.line(format!(
@@ -265,6 +275,7 @@ impl ProvenBlock {
                 self.epoch
             ));
         }
+
         if self.validator_set_changes > 0 {
             let times = if self.validator_set_changes == 1 {
                 "once"

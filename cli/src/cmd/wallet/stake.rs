@@ -94,6 +94,7 @@ fn add(session: &Session, args: &StakeArgs) -> Result<Output> {
     let Some(row) = session.submit(key, Operation::Bond(Bond { role, amount }))? else {
         return Ok(Output::empty());
     };
+
     let mut out = Output::new(&row);
     let account = session.sender(key)?.0;
     let session = session.clone();
@@ -124,6 +125,7 @@ fn withdraw(session: &Session, args: &StakeArgs) -> Result<Output> {
     let Some(row) = session.submit(key, Operation::Unbond(Unbond { role, amount }))? else {
         return Ok(Output::empty());
     };
+
     let mut out = Output::new(&row);
     let account = session.sender(key)?.0;
     let session = session.clone();
@@ -137,6 +139,7 @@ fn withdraw(session: &Session, args: &StakeArgs) -> Result<Output> {
             .iter()
             .map(|part| part.until.planned)
             .max();
+
         out.line(format!(
             "{amount} unbonding: final in block {}",
             or_dash(row.height)
@@ -180,6 +183,7 @@ fn show(session: &Session, owner: &str) -> Result<Output> {
         Some(node) => format!(", node {node}"),
         None => String::new(),
     };
+
     out.line(format!(
         "account {account}{node}, {} available",
         answer.free_uftns
@@ -199,6 +203,7 @@ fn show(session: &Session, owner: &str) -> Result<Output> {
                 format!("unbonding until {}", ahead(part.until.planned, answer.time)),
             )
         });
+
         let mut rows: Vec<(StakeRole, Uftns, String)> = bonded.chain(leaving).collect();
         rows.sort_by_key(|(role, ..)| *role);
         let cells = rows
@@ -206,6 +211,7 @@ fn show(session: &Session, owner: &str) -> Result<Output> {
             .map(|(role, amount, state)| vec![role.to_string(), amount.to_string(), state]);
         out.table(&["role", "amount", ""], &[1], cells.collect());
     }
+
     if !record.slashed.is_zero() {
         out.line(format!("  {} slashed so far", record.slashed));
     }
@@ -223,6 +229,8 @@ fn list(session: &Session) -> Result<Output> {
     for _ in 0..PAGES_MAX {
         let from = rows.last().map_or(AccountId([0; 20]), |row| row.account);
         let page = client.call(routes::STAKES.query(&AccountPage { from: Some(from) }))?;
+
+        // A page starts with the last account of the previous one.
         let more = page
             .into_iter()
             .filter(|row| rows.last().is_none_or(|last| last.account != row.account));
@@ -233,6 +241,7 @@ fn list(session: &Session) -> Result<Output> {
         }
         rows.extend(more);
     }
+
     let mut out = Output::new(&rows);
     let mut cells = Vec::new();
     for StakeRow {
@@ -257,6 +266,7 @@ fn list(session: &Session) -> Result<Output> {
             }
         }
     }
+
     if cells.is_empty() {
         out.line("No account has stake.");
         return Ok(out);

@@ -97,6 +97,7 @@ fn ask_any_node(session: &Session, file: &mut TransactionFile) -> Option<Fate> {
 fn description(session: &Session, file: &TransactionFile) -> Vec<String> {
     let tx = file.transaction();
     let name = Some(session.names().of(&tx.account)).filter(|name| *name != tx.account.to_string());
+
     let mut lines = file.describe();
     if !tx.op.needs_operators() {
         lines.extend([
@@ -111,6 +112,7 @@ fn description(session: &Session, file: &TransactionFile) -> Vec<String> {
             ),
         ]);
     }
+
     lines.extend([
         format!("nonce        {}", tx.nonce),
         format!("valid until  {}", tx.valid_until),
@@ -159,6 +161,7 @@ fn sign(session: &Session, args: &SignArgs) -> Result<Output> {
     if let Some(fate) = fate.clone() {
         fate.check_is_signable()?;
     }
+
     let name = match &args.key {
         Some(name) => name.clone(),
         None => needed_key(session, &file)?,
@@ -169,6 +172,7 @@ fn sign(session: &Session, args: &SignArgs) -> Result<Output> {
         TimeMs(wall_ms())
     };
     file.check_signer(&session.public(&name)?, now)?;
+
     let question = format!("Sign this transaction with key {name}?");
     ensure!(
         args.yes || is_confirmed(&question)?,
@@ -177,6 +181,7 @@ fn sign(session: &Session, args: &SignArgs) -> Result<Output> {
     file.sign(&session.unlock(&name)?)?;
     replace(path, &file.text())?;
     session.remember_file(&file, path);
+
     let mut out = Output::new(&summary(&file, fate.as_ref()));
     out.line(file.progress());
     let next = if file.missing() == 0 {
@@ -201,6 +206,7 @@ fn needed_key(session: &Session, file: &TransactionFile) -> Result<String> {
         Some(entry) => entry.name.to_string(),
         None => NODE_KEY.to_owned(),
     };
+
     keys.retain(|entry| !entry.policy.keys.iter().any(|key| file.is_signed_by(key)));
     match keys
         .iter()
@@ -225,6 +231,7 @@ fn submit(session: &Session, path: &Path) -> Result<Output> {
         matches!(fate, Fate::Open | Fate::Pending),
         FileError::Closed(fate)
     );
+
     let missing = file.missing();
     let shown = path.display();
     ensure!(
@@ -233,9 +240,11 @@ fn submit(session: &Session, path: &Path) -> Result<Output> {
             "{missing} more must sign first, with `mesh30k wallet tx sign {shown}`"
         ))
     );
+
     if session.is_dry_run() {
         return session.dry_run(&file);
     }
+
     let client = session.client()?;
     if fate == Fate::Open {
         client.submit(file.signed())?;
@@ -247,6 +256,7 @@ fn submit(session: &Session, path: &Path) -> Result<Output> {
         }
         row => row?,
     };
+
     let mut out = Output::new(&row);
     out.line(format!(
         "{}: final in block {}, id {}",

@@ -67,6 +67,7 @@ impl Connection {
             .worker_threads(1)
             .enable_all()
             .build()?;
+
         let mut command = program.command();
         command
             .stdin(Stdio::piped())
@@ -75,12 +76,14 @@ impl Connection {
         let mut child = command
             .spawn()
             .with_context(|| format!("cannot start {}", program.path))?;
+
         let pipes = child.stdout.take().zip(child.stdin.take());
         let log = collect(child.stderr.take());
         let process = Process {
             child: Mutex::new(Some(child)),
             log,
         };
+
         let handshake = async {
             let (output, input) = pipes.context("it has no pipes")?;
             let pipes = (ChildStdout::from_std(output)?, ChildStdin::from_std(input)?);
@@ -136,6 +139,7 @@ impl Connection {
             let ServerResult::ListToolsResult(page) = answer else {
                 bail!("its answer is not a list of tools")
             };
+
             tools.extend(page.tools.into_iter().map(|tool| Tool {
                 name: tool.name.into_owned(),
                 description: tool.description.unwrap_or_default().into_owned(),
@@ -148,6 +152,7 @@ impl Connection {
                      some of them off"
                 );
             }
+
             cursor = page.next_cursor.filter(|next| !next.is_empty());
             if cursor.is_none() {
                 tools.sort_by(|one, other| one.name.cmp(&other.name));

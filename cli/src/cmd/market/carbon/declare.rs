@@ -163,8 +163,10 @@ fn lines(account: &CarbonAccount) -> Vec<(&'static str, String)> {
         "{} g/kWh, {baseline}",
         units::intensity(account.baseline_mg_per_kwh)
     );
+
     let mut lines = vec![("region", region), ("baseline", baseline)];
     lines.extend(account.host.iter().flat_map(host_lines));
+
     lines.extend(
         account
             .purposes
@@ -181,6 +183,7 @@ fn lines(account: &CarbonAccount) -> Vec<(&'static str, String)> {
             ),
         ));
     }
+
     lines.extend(account.pending.iter().map(|record| {
         let evidence = if record.evidence == Hash::ZERO {
             "none".to_owned()
@@ -195,6 +198,7 @@ fn lines(account: &CarbonAccount) -> Vec<(&'static str, String)> {
             format!("{what}: {found} of {needed} attestations; evidence {evidence}"),
         )
     }));
+
     let credits = &account.credits;
     let [held, retired, used] =
         [credits.held_ug, credits.retired_ug, credits.offset_ug].map(CarbonMass);
@@ -236,6 +240,7 @@ fn host_lines(
         }
         None => "not declared, so reports omit its embodied carbon".to_owned(),
     };
+
     [
         (
             "zone",

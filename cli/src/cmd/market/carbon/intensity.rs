@@ -40,6 +40,7 @@ pub(super) fn intensity(session: &Session, args: &IntensityArgs) -> Result<Outpu
             is_followed || is_reported || answer.hosts.contains(&row.zone)
         });
     }
+
     let mut out = Output::new(&answer);
     if args.hourly {
         for zone in &answer.zones {
@@ -47,7 +48,8 @@ pub(super) fn intensity(session: &Session, args: &IntensityArgs) -> Result<Outpu
         }
         return Ok(out);
     }
-    let row = |row: &ZoneIntensity| {
+
+    let rows = answer.zones.iter().map(|row| {
         let [applied, table] = [row.mg_per_kwh, row.table_mg_per_kwh].map(units::intensity);
         let reports: Vec<String> = row
             .reports_mg_per_kwh
@@ -62,7 +64,8 @@ pub(super) fn intensity(session: &Session, args: &IntensityArgs) -> Result<Outpu
             source(row, answer.time),
             reports.join(" "),
         ]
-    };
+    });
+
     out.line(format!(
         "The ledger's values at {}:",
         units::utc(answer.time)
@@ -70,9 +73,10 @@ pub(super) fn intensity(session: &Session, args: &IntensityArgs) -> Result<Outpu
     out.table(
         &["zone", "g/kWh", "table", "source", "reports"],
         &[1, 2],
-        answer.zones.iter().map(row).collect(),
+        rows.collect(),
     );
     out.line(format!("Table: {}.", answer.table_source));
+
     if answer.feeds.is_empty() {
         out.line("This node has no live feed. To add one, set carbon.zone and carbon.key_file.");
     }

@@ -143,12 +143,14 @@ fn grouped_table(
     if !matches!(grouping, Grouping::Hour | Grouping::Day) {
         sums.sort_by(|(a, one), (b, two)| two.carbon_ug.cmp(&one.carbon_ug).then(a.cmp(b)));
     }
+
     let all = sums.len();
     let rows = sums
         .into_iter()
         .take(limit)
         .map(|(label, sum)| [vec![label], cells(&sum)].concat())
         .collect();
+
     let name = format!("{grouping:?}").to_lowercase();
     let numbers: Vec<usize> = (1..=headings.len()).collect();
     let mut lines = table(&[&[name.as_str()], headings].concat(), &numbers, rows);
@@ -230,12 +232,14 @@ pub(super) fn lines(accounting: &CarbonTotals) -> Vec<String> {
     if failures.is_empty() && !accounting.members.is_empty() {
         return lines;
     }
+
     let uncovered_uftns = accounting.report().total().uncovered_uftns;
     section(
         &mut lines,
         "Carbon pool (uFTNS)",
         carbon_pool(accounting.carbon_pool(), uncovered_uftns),
     );
+
     if failures.is_empty() {
         lines.push("The carbon pool, all prices and the total supply balance exactly.".to_owned());
     }
@@ -262,6 +266,7 @@ pub(super) fn part_lines(accounting: &CarbonTotals, since: Option<TimeMs>) -> Ve
     let report = accounting.report();
     let total = report.total();
     let is_free = is_free(accounting);
+
     let parts = counted(total.parts, "part");
     let accounts = counted(report.by(|key| key.requester).len() as u64, "account");
     let since = since.map_or_else(|| "the genesis".to_owned(), utc);
@@ -271,6 +276,7 @@ pub(super) fn part_lines(accounting: &CarbonTotals, since: Option<TimeMs>) -> Ve
         accounting.height
     );
     let mut lines = wrap(&head, "", columns());
+
     if report.is_empty() {
         lines.push(format!(
             "No {}tasks found; run one with `mesh30k run`.",
@@ -278,6 +284,7 @@ pub(super) fn part_lines(accounting: &CarbonTotals, since: Option<TimeMs>) -> Ve
         ));
         return lines;
     }
+
     lines.extend(facts(totals(&total, is_free)));
     if report.rows().all(|row| row.key.task.is_none()) {
         let headings = &COLUMNS[..shown_columns(is_free)];
@@ -296,6 +303,7 @@ pub(super) fn part_lines(accounting: &CarbonTotals, since: Option<TimeMs>) -> Ve
             hours(accounting),
         );
     }
+
     section(
         &mut lines,
         "Sources and uncertainty",
@@ -313,6 +321,7 @@ fn totals(sum: &Use, is_free: bool) -> Vec<(&'static str, String)> {
             format!("{}, without transaction fees", Uftns(sum.total_uftns)),
         ));
     }
+
     if sum.unmetered_parts < sum.parts {
         rows.push(("emitted", emitted(sum)));
         rows.push(("saved", format!("{} CO2e by clean placement", saved(sum))));
@@ -326,6 +335,7 @@ fn totals(sum: &Use, is_free: bool) -> Vec<(&'static str, String)> {
             ),
         ));
     }
+
     if sum.unmetered_parts > 0 {
         let parts = counted(sum.unmetered_parts, "part");
         rows.push((
@@ -355,6 +365,7 @@ fn details(report: &CarbonReport, is_free: bool) -> Vec<(&'static str, String)> 
     let sum = &report.total();
     let share = |mj| percent(mj, sum.energy_mj);
     let mut rows = Vec::new();
+
     if let Some(sci_ug) = sum.sci_ug_per_part() {
         let annual_mj = sum
             .energy_mj
@@ -366,6 +377,7 @@ fn details(report: &CarbonReport, is_free: bool) -> Vec<(&'static str, String)> 
         } else {
             "no host has declared its hardware"
         };
+
         rows = vec![
             ("energy", format!("{}, {}", energy(sum.energy_mj), source())),
             (
@@ -413,6 +425,7 @@ fn details(report: &CarbonReport, is_free: bool) -> Vec<(&'static str, String)> 
             ),
         ];
     }
+
     for (method, part) in report.by(|key| key.method) {
         rows.push((
             "by hosts",
@@ -423,6 +436,7 @@ fn details(report: &CarbonReport, is_free: bool) -> Vec<(&'static str, String)> 
             ),
         ));
     }
+
     if !is_free {
         let credits = format!(
             "{} issued, {} offset by retired credits",
@@ -466,7 +480,8 @@ fn hours(accounting: &CarbonTotals) -> Vec<String> {
         .map(|(_, sum)| sum.carbon_ug)
         .max()
         .unwrap_or(0);
-    let line = |(time, sum): &(TimeMs, Use)| {
+
+    let lines = shown.iter().map(|(time, sum)| {
         format!(
             " {} │{:<width$}│ {:>9} {:>10} {:>6} g/kWh",
             hour(*time),
@@ -476,8 +491,8 @@ fn hours(accounting: &CarbonTotals) -> Vec<String> {
             or_dash(sum.mean_mg_per_kwh().map(intensity)),
             width = BAR_COLUMNS
         )
-    };
-    shown.iter().map(line).collect()
+    });
+    lines.collect()
 }
 
 fn carbon_pool(pool: FundCheck, uncovered_uftns: u64) -> Vec<String> {
@@ -489,6 +504,7 @@ fn carbon_pool(pool: FundCheck, uncovered_uftns: u64) -> Vec<String> {
     } = pool;
     let sign = if pool.balances() { "=" } else { "IS NOT" };
     let most_uftns = in_uftns.max(out_uftns);
+
     let mut lines = vec![format!(
         " carbon pool: {} + {} (carbon charges) - {} (climate awards) {sign} {}",
         grouped(opening_uftns),
@@ -496,6 +512,7 @@ fn carbon_pool(pool: FundCheck, uncovered_uftns: u64) -> Vec<String> {
         grouped(out_uftns),
         grouped(held_uftns)
     )];
+
     if in_uftns > 0 {
         lines.push(format!("   in  {}", bar(in_uftns, most_uftns, BAR_COLUMNS)));
         lines.push(format!(
@@ -504,6 +521,7 @@ fn carbon_pool(pool: FundCheck, uncovered_uftns: u64) -> Vec<String> {
             percent(out_uftns, in_uftns)
         ));
     }
+
     if uncovered_uftns > 0 {
         lines.push(format!(
             " Charges not covered by a reserve: {} uFTNS.",

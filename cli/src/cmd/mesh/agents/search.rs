@@ -20,6 +20,7 @@ pub(super) fn run(session: &Session, words: &[String], rows_max: u32) -> Result<
         .client()?
         .call(routes::SEARCH_AGENTS.query(&search))?;
     let mut out = Output::new(&matches);
+
     let rows = matches.agents.iter().map(
         |DescribedRow {
              listed,
@@ -41,6 +42,7 @@ pub(super) fn run(session: &Session, words: &[String], rows_max: u32) -> Result<
             ]
         },
     );
+
     if matches.agents.is_empty() {
         out.hint(
             "No active agent matches. `mesh30k mesh find --capability attached` lists agents by \
@@ -53,6 +55,7 @@ pub(super) fn run(session: &Session, words: &[String], rows_max: u32) -> Result<
             rows.collect(),
         );
     }
+
     if matches.found > matches.agents.len() {
         out.hint(format!(
             "These are the best {} of {} matches; see --limit.",

@@ -19,6 +19,7 @@ pub(super) fn run(session: &Session, query: &SlowParams) -> Result<Output> {
         );
         return Ok(out);
     }
+
     let headings = [
         "agent",
         "cluster",
@@ -32,6 +33,7 @@ pub(super) fn run(session: &Session, query: &SlowParams) -> Result<Output> {
     ];
     let rows = agents.iter().map(|row| cells(session, row));
     out.table(&headings, &[0, 4, 5, 6], rows.collect());
+
     out.line(if agents.iter().any(|row| row.is_routed_around) {
         "Tasks are automatically routed around slow agents until they recover."
     } else if agents.iter().any(|row| row.load.is_full()) {
@@ -57,6 +59,7 @@ fn cells(session: &Session, row: &SlowRow) -> Vec<String> {
     } else {
         "eligible"
     };
+
     vec![
         row.agent.to_string(),
         row.cluster.to_string(),

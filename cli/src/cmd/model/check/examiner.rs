@@ -234,9 +234,11 @@ impl<'a> Examiner<'a> {
         let pairs = self.set.exercises.iter().zip(replies);
         let answers =
             pairs.map(|(exercise, reply)| Some(final_answer(exercise, reply)?.fingerprint()));
+
         let bills = replies.iter().filter_map(|reply| reply.bill);
         let tokens = bills.clone().map(|bill| bill.usage.tokens()).sum();
         let bill = bills.reduce(ModelBill::plus);
+
         Score {
             set: self.set.name(),
             questions: self.set.digest,

@@ -76,6 +76,7 @@ pub(super) fn grader_request(exercise: &Exercise, reply: &Reply) -> RequestBody 
         answers.join(", "),
         quote(&reply.text)
     );
+
     request_of(&prompt)
         .with("temperature", &0)
         .with("max_tokens", &MAX_TOKENS_DEFAULT)

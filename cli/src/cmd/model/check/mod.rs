@@ -243,6 +243,7 @@ impl CheckArgs {
         if let Some(pattern) = &self.pattern {
             settings.pattern = Some(pattern.clone()).filter(|pattern| !pattern.is_empty());
         }
+
         if let Some(model) = &self.grader_model {
             settings.grader = (!model.is_empty()).then(|| Grader::Model(model.clone()));
         }
@@ -253,6 +254,7 @@ impl CheckArgs {
                 directory,
             });
         }
+
         Ok(settings)
     }
 

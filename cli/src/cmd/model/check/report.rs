@@ -102,6 +102,7 @@ pub(super) fn remarks(target: &Target, measurement: &Measurement) -> Vec<String>
              count as wrong."
         ));
     }
+
     let unmarked = searched + unread;
     if unmarked * 100 > total * UNMARKED_PERCENT_MAX {
         remarks.push(format!(
@@ -109,17 +110,20 @@ pub(super) fn remarks(target: &Target, measurement: &Measurement) -> Vec<String>
              may be wrong. Read them, and consider --pattern, --grader-model or --grader-command."
         ));
     }
+
     if let Some(refusal) = &measurement.refusal {
         remarks.push(format!(
             "{label} refused or failed {refused} questions, which count as wrong: {refusal}"
         ));
     }
+
     if cut_off > 0 {
         remarks.push(format!(
             "{label}: {cut_off} answers were cut off by --max-tokens or the context size, and \
              count as wrong."
         ));
     }
+
     if measurement.resumed > 0 {
         remarks.push(format!(
             "{label}: {} replies are from an earlier check that did not finish. If the server has \
@@ -127,6 +131,7 @@ pub(super) fn remarks(target: &Target, measurement: &Measurement) -> Vec<String>
             measurement.resumed
         ));
     }
+
     if measurement.escalated > 0 {
         remarks.push(format!(
             "{label} needed its strongest model for {} of {total} questions.",
@@ -243,6 +248,8 @@ fn council(pool: &Pool, set: &QuestionSet) -> Result<Option<String>> {
         score.set == set.name()
             && servers.any(|server| score.is_of(server) && pool.trusted_name(server).is_some())
     });
+
+    // Keep only the best score of each model.
     scores.sort_by_cached_key(|score| (score.model.clone(), Reverse(score.marks.right())));
     scores.dedup_by(|later, first| later.model == first.model);
 

@@ -22,6 +22,7 @@ pub(super) fn render(event: &LastEventRow) -> Html {
     let within = counts[WINDOW].iter().sum();
     let most = counts.into_iter().fold(1, u64::max);
     let x = |bars: f64| format!("{:.2}%", bars * 100.0 / BARS as f64);
+
     let bars = counts
         .into_iter()
         .enumerate()
@@ -52,6 +53,7 @@ pub(super) fn render(event: &LastEventRow) -> Html {
                 grouped(count)
             )
         });
+
     let ticks = EDGES_MS.into_iter().zip(1_u8..).map(|(ms, bar)| {
         let label = if ms == 0 {
             "T".to_owned()
@@ -64,6 +66,7 @@ pub(super) fn render(event: &LastEventRow) -> Html {
             label
         )
     });
+
     let emulated = match event.emulated {
         0 => String::new(),
         agents => format!(" Emulated agents: {}.", grouped(agents)),

@@ -48,6 +48,7 @@ impl Snapshot {
             self.nodes_by(|node| node.reach()),
             versions
         );
+
         let wide = [
             panel("Timing of the last event", &event),
             panel("Find my node", &self.directory()),
@@ -57,6 +58,7 @@ impl Snapshot {
             panel("The last 24 hours", &self.figures()),
             panel("Votes", &self.votes()),
         ];
+
         let page = html!(
             include_str!("index.html"),
             status.chain,
@@ -80,6 +82,7 @@ impl Snapshot {
         let label = self.status.one_party_label().map(|label| {
             html!(r#"<p class="warn">This test network is {}. It may be reset, and its FTNS has no value.</p>"#, label)
         });
+
         let joining = self
             .network
             .as_ref()
@@ -95,6 +98,7 @@ impl Snapshot {
                     or_dash(file.description().expiry().map(utc)),
                 )
             });
+
         let body: Html = label.into_iter().chain(joining).collect();
         (!body.0.is_empty()).then(|| panel("Join", &body))
     }
@@ -118,6 +122,7 @@ impl Snapshot {
         } else {
             ("good", "The chain is running".to_owned())
         };
+
         html!(
             r#"<p id="verdict" class="{}" role="status">{}</p>"#,
             kind,
@@ -135,6 +140,7 @@ impl Snapshot {
                 grouped(status.final_height.0)
             ),
         );
+
         let nodes = (
             format!("{} of {}", answering().count(), self.nodes.len()),
             format!(
@@ -142,6 +148,7 @@ impl Snapshot {
                 grouped(answering().map(|node| node.agents as u64).sum())
             ),
         );
+
         let upgrade = match &status.protocol.pending {
             Some(next) => (
                 format!("Protocol {}", next.version),
@@ -156,6 +163,7 @@ impl Snapshot {
                 format!("protocol {} is in force", status.protocol.version),
             ),
         };
+
         let description = self.network.as_ref().map(NetworkFile::description);
         let end = match description.map(|network| (network.ends, &network.successor)) {
             Some((Some(ends), Some(next))) => (ends.date(), format!("successor: {next}")),
@@ -166,6 +174,7 @@ impl Snapshot {
                 "generated without the network file".to_owned(),
             ),
         };
+
         [
             ("Last final block", block),
             ("Nodes responding", nodes),
@@ -192,6 +201,7 @@ impl Snapshot {
         }
         let mut groups = Vec::from_iter(groups);
         groups.sort_by_key(|(_, (count, _))| Reverse(*count));
+
         let others: u64 = groups
             .split_off(groups.len().min(GROUPS_SHOWN))
             .iter()
@@ -200,6 +210,7 @@ impl Snapshot {
         if others > 0 {
             groups.push(("others", (others, "quiet")));
         }
+
         let all = self.nodes.len() as u64;
         groups
             .into_iter()
@@ -215,6 +226,7 @@ impl Snapshot {
                 presence(node), node.reach(), or_dash(node.version.as_ref()), node.region, or_dash(node.sector), node.agents,
             )
         });
+
         html!(
             r#"<input id="find" type="search" aria-label="Number, peer id or account" placeholder="Number, peer id or account" hidden>
 <p id="found" class="hint" role="status"></p><div class="rows" tabindex="0" role="group" aria-label="All nodes"><table>
@@ -239,6 +251,7 @@ impl Snapshot {
                 value
             )
         });
+
         let gap = if total.unresponsive.is_empty() {
             Html::default()
         } else {
@@ -276,6 +289,7 @@ fn vote(row: &ProposalRow, now: TimeMs) -> Html {
     ];
     let tally =
         tally.map(|(name, kind, power)| share(name, kind, (power, total), &percent(power, total)));
+
     let ends = if row.voting_ends > now {
         "ends"
     } else {
@@ -286,6 +300,7 @@ fn vote(row: &ProposalRow, now: TimeMs) -> Html {
         row.status,
         utc(row.voting_ends)
     ));
+
     let changes: Html = row.changes.iter().map(|change| hint(change)).collect();
     html!(
         "<article><h3>{}. {}</h3>{}{}{}</article>",

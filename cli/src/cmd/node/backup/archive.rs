@@ -74,6 +74,7 @@ impl<W: Write> ArchiveWriter<W> {
         let Some(file) = if_present(File::open(path)).with_context(copying)? else {
             return Ok(());
         };
+
         let metadata = file.metadata().with_context(copying)?;
         let mut content = self.begin_file(name, metadata.permissions().mode() & 0o100 != 0)?;
         io::copy(&mut file.take(metadata.len()), &mut content)
@@ -146,6 +147,7 @@ pub(super) fn extract(reader: &mut SealedReader<impl Read>, dir: &Path) -> Resul
     )?
     .with_private_directories();
     let creating = |name: &[u8]| format!("creating {:?} in {}", path_of(name), dir.display());
+
     let mut current: Option<File> = None;
     while let Some(record) = reader.next_record()? {
         match record.split_first() {
@@ -168,6 +170,7 @@ pub(super) fn extract(reader: &mut SealedReader<impl Read>, dir: &Path) -> Resul
             _ => bail!(SealedError::Damaged),
         }
     }
+
     if let Some(complete) = current {
         complete.sync_all()?;
     }

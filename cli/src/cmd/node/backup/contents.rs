@@ -95,6 +95,7 @@ impl Selection<'_> {
             let Some(stored_as) = self.stored_as(&name) else {
                 continue;
             };
+
             let path = entry.path();
             // The owner may have linked parts of the directory. Deeper links may come from a task.
             let found = if name.components().count() <= 2 {
@@ -102,6 +103,7 @@ impl Selection<'_> {
             } else {
                 path.symlink_metadata()
             };
+
             match if_present(found).with_context(listing)? {
                 _ if self.replacements.contains_key(&name) => {}
                 // A backup has each name once, even if the node adopts a checkpoint meanwhile.
@@ -163,6 +165,7 @@ impl Selection<'_> {
         if USER_FOLDERS.iter().any(|folder| name.starts_with(folder)) {
             return Some(name.to_owned());
         }
+
         let is_left_out = LEFT_OUT.contains(&text.as_str())
             || ["abandoned-", "recover-", "signlog", MARKER_PREFIX]
                 .iter()
@@ -177,6 +180,7 @@ impl Selection<'_> {
         if is_left_out {
             return None;
         }
+
         // Own checkpoints become replicas. The restored node compares them with other nodes' and
         // uses the newest.
         match name.strip_prefix(OWN_CHECKPOINT_DIR) {

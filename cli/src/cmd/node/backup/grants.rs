@@ -109,6 +109,7 @@ impl Grant {
             Subject::Models => "models".to_owned(),
             Subject::Plan(hash) => format!("plan:{}", hash.short()),
         };
+
         Self {
             subject,
             name,
@@ -137,6 +138,7 @@ impl Grant {
         if self.is_kept {
             return format!("Kept {label}.");
         }
+
         let remedy = match &self.subject {
             Subject::Member(name, _) | Subject::Operator(name, _) => format!(
                 "The node refuses it, and removes it from the mesh when it recovers the ledger. To \
@@ -234,6 +236,7 @@ fn select(grants: &mut [Grant], keep: &[String]) -> Result<()> {
             "{problem}; pass --keep all, --keep none, or --keep NAME,NAME. The backup has: {listed}"
         ))
     };
+
     ensure!(
         grants.is_empty() || !keep.is_empty(),
         refusal("members may have been removed or grants revoked since the backup")
@@ -241,6 +244,7 @@ fn select(grants: &mut [Grant], keep: &[String]) -> Result<()> {
     if keep == [NONE] {
         return Ok(());
     }
+
     let keeps_all = keep == [ALL];
     if !keeps_all
         && let Some(unknown) = keep
@@ -251,6 +255,7 @@ fn select(grants: &mut [Grant], keep: &[String]) -> Result<()> {
             "no member or grant is called {unknown:?}"
         )));
     }
+
     for grant in grants {
         grant.is_kept = keeps_all || keep.contains(&grant.name);
     }
@@ -404,12 +409,14 @@ fn list_tokens_and_approvals(
             ));
         }
     }
+
     for name in unsaved_agents(&folder)? {
         grants.push(Grant::new(
             Subject::Agent(name),
             "its program can reconnect".to_owned(),
         ));
     }
+
     for plan in StoredPlans::open(dir)?.rows() {
         if let Some(approval) = plan
             .approval
@@ -420,6 +427,7 @@ fn list_tokens_and_approvals(
             grants.push(Grant::new(Subject::Plan(plan.hash), description));
         }
     }
+
     grants.sort_by(|left, right| left.name.cmp(&right.name));
     Ok(grants)
 }
@@ -488,6 +496,7 @@ fn revoke_others(dir: &Path, grants: &[Grant]) -> Result<()> {
     if grants.iter().all(|grant| grant.is_kept) {
         return Ok(());
     }
+
     let folder = dir.join(ATTACHED_DIR);
     let tokens = Tokens::open(
         &folder,
@@ -496,6 +505,7 @@ fn revoke_others(dir: &Path, grants: &[Grant]) -> Result<()> {
     )?;
     // The node creates the owner token for its real address.
     mesh30k_files::remove(&folder.join(OWNER_TOKEN_FILE))?;
+
     let plans = StoredPlans::open(dir)?;
     let mut agents = Vec::new();
     for grant in grants.iter().filter(|grant| !grant.is_kept) {
@@ -515,6 +525,7 @@ fn revoke_others(dir: &Path, grants: &[Grant]) -> Result<()> {
             Subject::Plan(hash) => plans.revoke(*hash)?,
         }
     }
+
     Ok(detach_stored_agents(&folder, &agents)?)
 }
 

@@ -40,6 +40,7 @@ pub(crate) fn restore(
     );
     let mut reader =
         SealedReader::open(file, || session.backup_passphrase()).with_context(failed)?;
+
     // A passphrase also authenticates a backup, so a file without one must not pass for it.
     ensure!(
         reader.has_passphrase() || !session.has_passphrase_file(),
@@ -48,6 +49,7 @@ pub(crate) fn restore(
             backup.display()
         ))
     );
+
     let manifest = archive::read_manifest(&mut reader, backup).with_context(failed)?;
     if let Some(pid) = running_original(&manifest)? {
         // Nobody should stop a node for a backup that is damaged.
@@ -56,16 +58,14 @@ pub(crate) fn restore(
             "this node is still running as pid {pid} and must never run twice; stop it first"
         )));
     }
+
     let folder = NodeDir::of(dir, manifest.chain)?;
-    // A pipe on stdin may carry the backup itself.
-    let ask = || {
-        if io::stdin().is_terminal() {
-            is_confirmed("Is this the only member of its mesh?")
-        } else {
-            Ok(false)
-        }
-    };
-    let is_alone = manifest.may_be_alone && (is_only_member || ask()?);
+    // Ask only at a terminal, because a pipe on stdin may carry the backup itself.
+    let is_alone = manifest.may_be_alone
+        && (is_only_member
+            || (io::stdin().is_terminal()
+                && is_confirmed("Is this the only member of its mesh?")?));
+
     let fill = |dir: &Path| -> Result<Vec<Grant>> {
         let lock = datadir::lock(dir)?;
         data_format::record(dir, manifest.data_format)?;
@@ -75,8 +75,10 @@ pub(crate) fn restore(
         grants::review(dir, keep, is_alone, TimeMs(clock::wall_ms()))
     };
     let grants = fill_empty(folder.path(), fill).with_context(failed)?;
+
     // Otherwise the next machine that joins from this home directory would adopt the node.
     claim::take(&folder, None)?;
+
     let config = Layers::new().file(&folder.config_file())?.finish()?;
     let joined = JoinedNode {
         folder: folder.clone(),
@@ -90,6 +92,7 @@ pub(crate) fn restore(
             "Warning: other commands cannot find this node without --dir: {error:#}"
         ));
     }
+
     Ok(report(&folder, config.genesis()?.kind(), is_alone, &grants))
 }
 
@@ -97,6 +100,7 @@ fn report(folder: &NodeDir, kind: NetworkKind, is_alone: bool, grants: &[Grant])
     let config = folder.config_file();
     let row = json!({ "config": config.to_string_lossy(), "start": folder.start_command(), "grants": grants });
     let mut out = Output::new(&row);
+
     out.line(
         "Verified and restored. The node fetches later blocks and agent state from other nodes, if \
          any has them.",
@@ -105,6 +109,7 @@ fn report(folder: &NodeDir, kind: NetworkKind, is_alone: bool, grants: &[Grant])
     for grant in grants {
         out.line(grant.outcome());
     }
+
     out.line("Unfinished tasks continue, but pay no more hosts, because they could pay twice.");
     out.line("Unfinished runs of plans are paused, because they could repeat effects.");
     out.line(if is_alone {
@@ -116,6 +121,7 @@ fn report(folder: &NodeDir, kind: NetworkKind, is_alone: bool, grants: &[Grant])
         "A validator votes again once it has fetched the newest blocks. `mesh30k status` shows \
          what it waits for."
     });
+
     if kind.is_membership_closed() {
         out.line(
             "If the node is the only validator or recovers the mesh, it revokes all open \
@@ -123,6 +129,7 @@ fn report(folder: &NodeDir, kind: NetworkKind, is_alone: bool, grants: &[Grant])
         );
         out.line("Create new ones with `mesh30k invite`.");
     }
+
     out.line("Once the old node is permanently stopped, run:");
     out.line(format!("  {}", folder.start_command()));
     out
@@ -163,6 +170,8 @@ fn complete(dir: &Path, manifest: &Manifest, is_alone: bool) -> Result<()> {
 fn fill_empty<T>(dir: &Path, fill: impl FnOnce(&Path) -> Result<T>) -> Result<T> {
     archive::make_dir(dir)?;
     let staging = dir.join(format!("restore{TEMPORARY_SUFFIX}"));
+
+    // Delete what an interrupted restore has left, unless a running one holds it.
     if datadir::holder(&staging).is_none() {
         if_present(fs::remove_dir_all(&staging))
             .with_context(|| format!("cannot delete {}", staging.display()))?;
@@ -176,6 +185,7 @@ fn fill_empty<T>(dir: &Path, fill: impl FnOnce(&Path) -> Result<T>) -> Result<T>
             dir.display()
         ))
     );
+
     archive::make_dir(&staging)?;
     let filled = fill(&staging).and_then(|value| {
         move_entries(&staging, dir)

@@ -69,6 +69,7 @@ impl OneStep {
                 )),
             };
         }
+
         let recover = |is_running: &dyn Fn() -> bool| {
             if has_members {
                 self.recover_mesh(&folder, is_running)
@@ -79,6 +80,7 @@ impl OneStep {
         if was_running {
             return recover(&|| folder.holder().is_some());
         }
+
         let mut out = with_node(config, recover)?;
         out.note(format_args!(
             "Start the node with `{}`.",
@@ -98,11 +100,13 @@ impl OneStep {
             };
             Ok(plan)
         };
+
         note("Checking that the mesh has stopped, and which members are reachable...");
         let plan = ask(None)?;
         describe(&plan);
         self.confirm("Recover the mesh?")?;
         let plan = ask(Some(plan))?;
+
         let mut out = Output::new(&plan);
         out.line(format!(
             "recovered: {} is the only validator",
@@ -138,6 +142,7 @@ impl OneStep {
              knows them will follow.",
         );
         self.confirm("Recover the network?")?;
+
         note("Waiting for later blocks from other nodes...");
         let action = Action::Restart {
             is_forced: self.force,
@@ -145,6 +150,7 @@ impl OneStep {
         let Reply::Restarted(height) = send(folder, action, is_running)? else {
             bail!(UNEXPECTED_REPLY)
         };
+
         let mut out = Output::new(&json!({ "height": height }));
         out.line(format!(
             "recovered: the network continues after block {height}"
@@ -221,6 +227,7 @@ fn with_node<T>(config: Config, work: impl FnOnce(&dyn Fn() -> bool) -> Result<T
         .enable_all()
         .build()
         .context("starting the runtime")?;
+
     let (finish, finished) = tokio::sync::oneshot::channel::<()>();
     let node = runtime.spawn(async move {
         let mut finished = finished;
@@ -233,6 +240,7 @@ fn with_node<T>(config: Config, work: impl FnOnce(&dyn Fn() -> bool) -> Result<T
         node.shutdown().await;
         anyhow::Ok(())
     });
+
     let outcome = work(&|| !node.is_finished());
     drop(finish);
     runtime
@@ -251,6 +259,7 @@ fn describe(plan: &RecoveryPlan) {
         followers,
         removed,
     } = plan;
+
     note(format_args!(
         "This machine is at block {height}. Recovery will:"
     ));
@@ -277,6 +286,7 @@ fn describe(plan: &RecoveryPlan) {
             list(removed)
         ));
     }
+
     let members = [
         std::slice::from_ref(survivor),
         replaced.as_slice(),
@@ -288,6 +298,7 @@ fn describe(plan: &RecoveryPlan) {
         list(&members)
     ));
     note("- revoke all open invitations, because a later block may have revoked or used them");
+
     note(if *becomes_operator {
         "Each other member must accept this."
     } else {

@@ -42,6 +42,7 @@ impl Manager {
                 "service",
             )
         };
+
         let file = format!("{name}.{extension}");
         let is_system = is_system && !user.join(&file).exists();
         Ok(Self {

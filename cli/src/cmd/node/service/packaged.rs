@@ -68,6 +68,7 @@ fn systemctl_of_enabled(dir: &Path) -> Option<&'static str> {
         ("--user", geteuid().as_raw(), USER_COMMAND),
         ("--system", 0, SYSTEM_COMMAND),
     ];
+
     managers
         .into_iter()
         .find_map(|(scope, manager_uid, systemctl)| {
@@ -83,11 +84,13 @@ fn systemctl_of_enabled(dir: &Path) -> Option<&'static str> {
                 ],
             )
             .ok()?;
+
             let property = |name: &str| {
                 shown
                     .lines()
                     .find_map(|line| line.strip_prefix(name)?.strip_prefix('='))
             };
+
             let uid = match property("User") {
                 None | Some("") => manager_uid,
                 Some(user) => uid_of(user)?,

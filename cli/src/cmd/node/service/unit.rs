@@ -72,10 +72,12 @@ ExecStart={program} join --if-own --dir {dir}
         let program = xml(&self.program);
         let dir = xml(&self.dir);
         let log = xml(log);
-        let variable = |(key, value): &(&str, String)| {
-            format!("    <key>{key}</key><string>{}</string>\n", xml(value))
-        };
-        let environment: String = self.environment.iter().map(variable).collect();
+        let environment: String = self
+            .environment
+            .iter()
+            .map(|(key, value)| format!("    <key>{key}</key><string>{}</string>\n", xml(value)))
+            .collect();
+
         format!(
             r#"<?xml version="1.0" encoding="UTF-8"?>
 <!DOCTYPE plist PUBLIC "-//Apple//DTD PLIST 1.0//EN" "http://www.apple.com/DTDs/PropertyList-1.0.dtd">

@@ -43,6 +43,8 @@ impl Release {
             "the release is not signed by a trusted key; try later, and contact the publisher if \
              this persists"
         );
+
+        // The signature expires, so that a server cannot serve an old release for ever.
         let expires_s = signature
             .trusted_comment()
             .strip_prefix(EXPIRES)
@@ -56,14 +58,18 @@ impl Release {
              check your clock, or contact the publisher",
             from_now(now, expires)
         );
+
         let ending = format!("-{platform}.{ARCHIVE}");
-        let version_in = |line: &str| {
-            Version::parse(line.split_once("  mesh30k-")?.1.strip_suffix(&ending)?).ok()
-        };
-        let version = list.lines().filter_map(version_in).max();
+        let version = list
+            .lines()
+            .filter_map(|line| {
+                Version::parse(line.split_once("  mesh30k-")?.1.strip_suffix(&ending)?).ok()
+            })
+            .max();
         let version = version.with_context(|| {
             format!("the release has no binary for {platform}; build it from source")
         })?;
+
         Ok(Self {
             list,
             platform,

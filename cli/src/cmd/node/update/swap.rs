@@ -27,6 +27,7 @@ impl<'a> Swap<'a> {
         let refused = |error: io::Error| {
             anyhow!("cannot replace {shown} ({error}); run the update as the user who installed it")
         };
+
         let folder = File::open(program.with_file_name(".")).map_err(refused)?;
         folder.try_lock().map_err(|error| match error {
             TryLockError::WouldBlock => {
@@ -34,6 +35,7 @@ impl<'a> Swap<'a> {
             }
             TryLockError::Error(error) => refused(error),
         })?;
+
         let staged = program.with_added_extension("part");
         fs::remove_file(&staged).ok();
         File::create_new(&staged).map_err(refused)?;
@@ -87,6 +89,7 @@ impl<'a> Swap<'a> {
             }
             Err(error) => error.to_string(),
         };
+
         bail!(
             "the new binary does not run here as {version} ({said}), so the old one was kept; \
              contact the publisher"

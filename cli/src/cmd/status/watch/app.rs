@@ -107,30 +107,28 @@ impl App {
                 columns,
             );
         }
+
         let age_ms = now_ms.saturating_sub(self.received_ms);
         let is_stale = self.lost.is_some() || age_ms > STALE_MS;
         let mut lines = match &self.state {
             Some(state) if !is_stale => bar(state, self.pool.as_ref(), age_ms).fold(columns),
             _ => self.absence(age_ms, columns),
         };
+
         self.page = rows.saturating_sub(lines.len() + 1);
         let body = self.body(columns);
         let hidden = body.len().saturating_sub(self.page);
         self.scroll = self.scroll.min(hidden);
+
         // Dim stale data. The node may be down and must not look healthy.
-        let faded = |line: Line| {
-            if is_stale {
+        for line in body.into_iter().skip(self.scroll).take(self.page) {
+            lines.push(if is_stale {
                 Tone::Dim.of(line.to_string())
             } else {
                 line
-            }
-        };
-        lines.extend(
-            body.into_iter()
-                .skip(self.scroll)
-                .take(self.page)
-                .map(faded),
-        );
+            });
+        }
+
         lines.resize(rows - 1, Line::default());
         lines.push(self.keys(hidden - self.scroll, columns));
         lines
@@ -179,14 +177,13 @@ impl App {
                 "the node is connected but is not sending updates".to_owned(),
             ),
         };
+
         let mut lines = verdict
             .and(Tone::Dim, " · ")
             .paragraph(Tone::Plain, &reason, columns);
-        lines.extend(
-            self.state
-                .as_ref()
-                .map(|_| Tone::Strong.of(format!("The data below is {} old.", SpanMs(age_ms)))),
-        );
+        if self.state.is_some() {
+            lines.push(Tone::Strong.of(format!("The data below is {} old.", SpanMs(age_ms))));
+        }
         lines
     }
 
@@ -207,6 +204,8 @@ impl App {
                 });
             views.and(Tone::Dim, " q quit ").and(Tone::Strong, &more)
         };
+
+        // Name the views only if the line fits.
         keys(keys(true).width() <= columns)
     }
 }

@@ -33,9 +33,10 @@ pub(super) fn histogram(event: &EventReport, columns: usize, height: usize) -> V
     if axis.width() > columns {
         return Vec::new();
     }
+
     let counts = counts(event);
     let most = counts.into_iter().fold(1, u64::max);
-    let row = |row: u64| {
+    let rows = (0..height as u64).rev().map(|row| {
         counts
             .iter()
             .zip(BINS)
@@ -46,6 +47,7 @@ pub(super) fn histogram(event: &EventReport, columns: usize, height: usize) -> V
                 if *agents > 0 && row == eighths.div_ceil(8) {
                     return line.and(Tone::Plain, format!("{:^BIN_COLUMNS$}", grouped(*agents)));
                 }
+
                 line.and(
                     tone,
                     format!(
@@ -55,8 +57,8 @@ pub(super) fn histogram(event: &EventReport, columns: usize, height: usize) -> V
                     ),
                 )
             })
-    };
-    (0..height as u64).rev().map(row).chain([axis]).collect()
+    });
+    rows.chain([axis]).collect()
 }
 
 fn counts(event: &EventReport) -> [u64; BINS.len()] {

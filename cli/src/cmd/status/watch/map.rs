@@ -37,6 +37,7 @@ impl Map {
             lead: leads.next().flatten(),
             cells: cells.by_ref().take(one.agents.len()).collect(),
         };
+
         let sectors = layout
             .sectors
             .iter()
@@ -55,6 +56,7 @@ impl Map {
                     clusters,
                 }
             });
+
         Self {
             agent_counts: AgentCounts::of(mesh.cells.as_bytes()),
             sectors: sectors.collect(),
@@ -87,12 +89,14 @@ impl Map {
             .map(|agent_counts| agent_counts.share().len())
             .max()
             .unwrap_or(0);
+
         let bar = |name: String, agent_counts: &AgentCounts| {
             let head = label(Tone::Dim, "").and(Tone::Plain, format!("{name:<12}"));
             let share = format!(" {:>share_columns$}", agent_counts.share());
             let room = columns.saturating_sub(head.width() + share.len());
             agent_counts.bar(head, room).and(Tone::Plain, share)
         };
+
         let mut lines = self.heading(columns);
         let mut shown: Vec<&Sector> = self.sectors.iter().collect();
         if shown.len() > rows {
@@ -102,10 +106,13 @@ impl Map {
                 Reverse(sector.agent_counts.all() - sector.agent_counts.up())
             });
             shown.truncate(rows.saturating_sub(2));
-            lines.extend(shown.first().map(|_| {
-                label(Tone::Dim, "").and(Tone::Dim, "most agents down (press 3 for all):")
-            }));
+            if !shown.is_empty() {
+                lines.push(
+                    label(Tone::Dim, "").and(Tone::Dim, "most agents down (press 3 for all):"),
+                );
+            }
         }
+
         lines.extend(
             shown
                 .iter()
@@ -120,6 +127,7 @@ impl Map {
             Some(node) => format!("node {node}"),
             None => "unknown".to_owned(),
         };
+
         let mut lines = self.heading(columns);
         for Sector {
             id,
@@ -139,6 +147,7 @@ impl Map {
                     .of(format!("sector {id}"))
                     .and(Tone::Plain, about),
             ]);
+
             lines.extend(clusters.iter().map(|Cluster { id, lead, cells }| {
                 let head = Tone::Plain
                     .of(format!("  cluster {:<6}", id.to_string()))

@@ -34,6 +34,7 @@ fn overview(canvas: &Canvas<'_>) -> Vec<Line> {
         columns,
         rows,
     } = canvas;
+
     let alerts = &summary.state.status.alerts;
     let mut wrong: Vec<Line> = alerts
         .iter()
@@ -51,6 +52,7 @@ fn overview(canvas: &Canvas<'_>) -> Vec<Line> {
             label(Tone::Dim, "").and(Tone::Dim, format!("{more}Press 2 for suggested fixes.")),
         );
     }
+
     let mut facts = summary.of(
         &[
             Topic::Health,
@@ -68,9 +70,11 @@ fn overview(canvas: &Canvas<'_>) -> Vec<Line> {
             *columns,
         ));
     }
+
     if let Some(pool) = summary.private_pool(*columns) {
         return [wrong, pool, facts].join(&Line::default());
     }
+
     // Reserve six rows for three blank lines, two headings and an axis. The two charts share the
     // remaining rows.
     let room = rows.saturating_sub(wrong.len() + facts.len() + 6);

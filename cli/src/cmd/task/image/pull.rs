@@ -103,6 +103,7 @@ impl Puller<'_> {
             path.metadata()?.is_file(),
             "it is not a regular file; name a .tar file from `docker save`"
         );
+
         let content = blob_ref(path)?;
         self.store_once(&format!("archive-{}", content.hash), |work| {
             note(format_args!("reading {}", path.display()));
@@ -115,6 +116,7 @@ impl Puller<'_> {
             } else {
                 symlink(path.canonicalize()?, &plain)?;
             }
+
             skopeo::copy_archive(
                 transport_of(&plain)?,
                 &plain,
@@ -122,6 +124,7 @@ impl Puller<'_> {
                 &work.path,
                 &work.layout(),
             )?;
+
             ensure!(
                 blob_ref(path)? == content,
                 "the file has changed meanwhile; try again"
@@ -233,6 +236,7 @@ impl Puller<'_> {
             "an image configuration",
         )?;
         self.check(&manifest, &configuration)?;
+
         let mut layers = Vec::new();
         for layer in &manifest.layers {
             let blob = match kept.get(&layer.digest) {
@@ -242,6 +246,7 @@ impl Puller<'_> {
             self.write_record(&layer_key(layer.digest), &blob)?;
             layers.push(blob);
         }
+
         Ok(Stored {
             layers,
             defaults: configuration.config.unwrap_or_default(),
@@ -288,6 +293,7 @@ impl Puller<'_> {
         } else {
             Vec::from_iter(names).join(", ")
         };
+
         let usable = Platform::value_variants()
             .iter()
             .find(|other| targets.iter().any(|it| suits(it, **other)));
@@ -298,6 +304,7 @@ impl Puller<'_> {
             ),
             None => "use another image".to_owned(),
         };
+
         anyhow!(
             "it is built for {names}, and not for linux/{}; {advice}",
             self.platform.architecture()

@@ -33,6 +33,7 @@ impl Reference {
                 "use a name in a registry, such as python:3.13, or a .tar file from `docker save`"
             );
         }
+
         let (name, digest) = text
             .split_once('@')
             .map_or((text, None), |(name, digest)| (name, Some(digest)));
@@ -41,6 +42,7 @@ impl Reference {
             .rsplit_once(':')
             .filter(|(_, tag)| !tag.contains('/'))
             .unwrap_or((name, "latest"));
+
         let version = match digest {
             Some(digest) => Version::Digest(digest.parse()?),
             None => Version::Tag(tag.to_owned()),
@@ -180,6 +182,7 @@ fn run(mut command: Command, advice: &str) -> Result<Vec<u8>> {
     if output.status.success() {
         return Ok(output.stdout);
     }
+
     // Its last line has the form `time="..." level=fatal msg="..."`.
     let stderr = String::from_utf8_lossy(&output.stderr);
     let quoted = stderr

@@ -61,6 +61,7 @@ impl OutputDir {
         let mut pending = VecDeque::from([PathBuf::new()]);
         // The task's own files do not count, however many they are.
         let mut entries_left = ENTRIES_MAX + 2 * self.saved.len();
+
         while let Some(parent) = pending.pop_front() {
             let entries = fs::read_dir(self.path.join(&parent)).into_iter().flatten();
             for entry in entries.flatten().take(entries_left) {

@@ -102,16 +102,17 @@ impl IgnoreRules {
                 .and_then(|mut found| found.pop());
             paths.extend(configured.or_else(ignore::gitignore::gitconfig_excludes_path));
         }
-        let read = |path: &PathBuf| {
-            let mut builder = GitignoreBuilder::new(dir);
-            drop(builder.add(path));
-            builder.build().ok()
-        };
+
         let files = paths
             .iter()
             .filter(|path| path.is_file())
-            .filter_map(read)
+            .filter_map(|path| {
+                let mut builder = GitignoreBuilder::new(dir);
+                drop(builder.add(path));
+                builder.build().ok()
+            })
             .collect();
+
         let is_excluded = !is_top && self.is_excluded(dir, true);
         self.directories.insert(
             dir.to_owned(),

@@ -98,6 +98,7 @@ pub(super) fn notices(omissions: &Omissions) -> Vec<String> {
     for (path, reason) in omissions {
         by_reason.entry(reason).or_default().push(path);
     }
+
     let mut lines = Vec::new();
     let mut mountable = Vec::new();
     for (reason, paths) in by_reason {
@@ -113,6 +114,7 @@ pub(super) fn notices(omissions: &Omissions) -> Vec<String> {
             }
         }
     }
+
     if !mountable.is_empty() {
         lines.push(format!(
             "warning: not sent: {}; if the job reads one, add --mount PATH",
@@ -131,6 +133,7 @@ fn names(paths: &[&Path]) -> String {
             .with_extension(path.extension().unwrap_or_default());
         groups.entry(pattern).or_default().push(path);
     }
+
     let mut names = BTreeSet::new();
     for (pattern, siblings) in &groups {
         let is_grouped = siblings.len() > SIBLINGS_MAX && pattern != Path::new("*");

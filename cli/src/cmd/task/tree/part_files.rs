@@ -175,6 +175,7 @@ impl Search<'_> {
         let Ok(target) = local.canonicalize() else {
             return Ok(Found::Nothing);
         };
+
         let otherwise = match reference(path, self.current, mounted, mounts.is_project()) {
             Some(Reference::File(name)) => {
                 files.insert(name.clone(), LocalEntry::File(local));
@@ -185,6 +186,7 @@ impl Search<'_> {
             None if mounts.is_project() && target.is_dir() && target == local => Found::Shared,
             None => return Ok(Found::Shared),
         };
+
         // `--mount` could give a directory or the target of an outer link only to all parts. A word
         // without a slash, such as `train`, may equal the name of a directory by chance.
         let is_allowed = (self.selection.follows_links || target.starts_with(self.current))
@@ -197,10 +199,12 @@ impl Search<'_> {
         let Some(name) = relative(path).filter(|name| is_allowed && is_input(name)) else {
             return Ok(otherwise);
         };
+
         if target.is_file() {
             files.insert(name.clone(), LocalEntry::File(local));
             return Ok(Found::Own(name));
         }
+
         let selection = Selection {
             is_exact: true,
             ..self.selection.clone()
@@ -213,6 +217,7 @@ impl Search<'_> {
                 reason,
             );
         }
+
         let inside = inside
             .into_iter()
             .map(|(path, entry)| (format!("{name}/{path}"), entry));

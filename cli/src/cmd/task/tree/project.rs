@@ -47,6 +47,7 @@ pub(super) fn list(root: &Path, selection: &Selection) -> Result<(LocalTree, Omi
     let relative = |path: &Path| path.strip_prefix(root).unwrap_or(path).to_owned();
     let mut omitted = Omissions::new();
     let mut ignored_dirs = Vec::new();
+
     // A script may read or extend its earlier results, so the directory of `--out` is sent like any
     // other.
     let selection = Selection {
@@ -54,6 +55,7 @@ pub(super) fn list(root: &Path, selection: &Selection) -> Result<(LocalTree, Omi
         skips_unsupported: true,
         ..selection.clone()
     };
+
     let Directory {
         mut entries,
         unsupported,
@@ -78,6 +80,7 @@ pub(super) fn list(root: &Path, selection: &Selection) -> Result<(LocalTree, Omi
         }
         false
     })?;
+
     omitted.extend(
         unsupported
             .into_iter()
@@ -104,6 +107,7 @@ fn add_empty_dirs(
         let Some((top, dir)) = pending.pop_front() else {
             break;
         };
+
         let mut is_complete = false;
         if let Some(name) = dir.to_str().filter(|name| check_path(name).is_ok())
             && let Ok(mut children) = fs::read_dir(root.join(&dir))
@@ -124,6 +128,7 @@ fn add_empty_dirs(
             omitted.insert(top.clone(), Reason::Ignored);
         }
     }
+
     omitted.extend(
         pending
             .into_iter()

@@ -73,6 +73,7 @@ pub(super) fn notices(
             mentions.search(&text, is_script, unsent);
         }
     }
+
     mentions.variables.extend(
         unsent
             .keys()
@@ -87,6 +88,7 @@ pub(super) fn notices(
             "warning: variables not sent: {names}; if the job reads one, add --env NAME"
         ));
     }
+
     let locale = ["LC_ALL", "LC_COLLATE", "LANG"]
         .iter()
         .find_map(|name| unsent.get_key_value(*name));
@@ -110,6 +112,7 @@ fn sources<'a>(files: &'a LocalTree, args: &[String]) -> Vec<(&'a Path, bool)> {
         let LocalEntry::File(path) = entry else {
             continue;
         };
+
         let extension = Path::new(name)
             .extension()
             .and_then(OsStr::to_str)
@@ -126,6 +129,7 @@ fn sources<'a>(files: &'a LocalTree, args: &[String]) -> Vec<(&'a Path, bool)> {
             sources.push((path.as_path(), is_script));
         }
     }
+
     sources.sort_by_cached_key(|(path, _)| path.iter().count());
     sources.truncate(FILES_MAX);
     sources

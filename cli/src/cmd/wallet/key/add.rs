@@ -68,9 +68,11 @@ impl AddArgs {
         } else {
             (KeyKind::Multisig, self.multisig_policy(session)?)
         };
+
         if let Some(key) = policy.keys.iter().find(|key| !key.is_valid()) {
             return Err(UsageError(format!("{key} is not a valid Ed25519 public key")).into());
         }
+
         let account = match &self.account {
             Some(text) => session.account(text)?,
             None => policy.account(),
@@ -86,6 +88,7 @@ impl AddArgs {
             .iter()
             .map(|text| text.parse::<PublicKey>().or_else(|_| session.public(text)));
         let policy = KeyPolicy::new(self.threshold.unwrap_or(0), keys.collect::<Result<_>>()?);
+
         let threshold = policy.threshold;
         let count = policy.keys.len();
         ensure!(

@@ -51,6 +51,7 @@ struct Rotated {
 pub(super) fn rotate(session: &Session, keystore: &Keystore, name: &KeyName) -> Result<Output> {
     let entry = keystore.show(name)?;
     ensure!(entry.kind == KeyKind::Encrypted, entry.no_secret());
+
     let client = session.client()?;
     let old = entry.public()?;
     let lock = keystore.lock_rotation()?;
@@ -62,6 +63,7 @@ pub(super) fn rotate(session: &Session, keystore: &Keystore, name: &KeyName) -> 
         ))
         .into());
     }
+
     let waiting = keystore
         .waiting(name)?
         .map(|next| next.public())
@@ -74,6 +76,7 @@ pub(super) fn rotate(session: &Session, keystore: &Keystore, name: &KeyName) -> 
         ))
         .into());
     }
+
     if session.is_dry_run() {
         // A dry run must not create the new key. The effect and the fee are the same for any other
         // key.
@@ -81,24 +84,28 @@ pub(super) fn rotate(session: &Session, keystore: &Keystore, name: &KeyName) -> 
         let op = Operation::RotateKey(RotateKey::Account(KeyPolicy::single(placeholder)));
         return session.execute(name.as_str(), op);
     }
+
     session.warn_of_open_files(name.as_str())?;
     let passphrase = session.passphrase(&format!("Passphrase for key {name}: "))?;
     // Write the new key to disk before submitting it.
     let next = keystore.next(&lock, name, &passphrase)?;
+
     let mut height = None;
     if step == Step::Submit {
         let key = SecretKey::from_seed(*keystore.unlock(name, &passphrase)?.seed());
         let wallet = Wallet::of_account(client, key, entry.account)?;
         let op = RotateKey::Account(KeyPolicy::single(PublicKey(next.public())));
-        let told = wallet.execute(Operation::RotateKey(op), FINAL_TIMEOUT);
-        let again = || {
-            format!(
-                "{name} has not been replaced yet and both keys are kept; run \
-                 `mesh30k wallet key rotate {name}` to resume"
-            )
-        };
-        height = told.with_context(again)?.height;
+        let told = wallet
+            .execute(Operation::RotateKey(op), FINAL_TIMEOUT)
+            .with_context(|| {
+                format!(
+                    "{name} has not been replaced yet and both keys are kept; run \
+`mesh30k wallet key rotate {name}` to resume"
+                )
+            })?;
+        height = told.height;
     }
+
     let old_name = keystore.promote_next(&lock, name)?;
     let rotated = Rotated {
         name: name.to_string(),
@@ -107,6 +114,7 @@ pub(super) fn rotate(session: &Session, keystore: &Keystore, name: &KeyName) -> 
         old_key: old_name.to_string(),
         height,
     };
+
     let mut out = Output::new(&rotated);
     let told = match height {
         Some(height) => format!("final in block {height}"),

@@ -15,11 +15,12 @@ pub(super) fn show(session: &Session, hex: bool) -> Result<Output> {
         out.line("This node has no evidence against any validator.");
         return Ok(out);
     }
+
     let cells = rows.iter().map(|row| {
         vec![
             row.height.to_string(),
             or_dash(row.offender),
-            sort(row.kind).to_owned(),
+            describe(row.kind).to_owned(),
             state(row),
             row.tries.to_string(),
         ]
@@ -29,6 +30,7 @@ pub(super) fn show(session: &Session, hex: bool) -> Result<Output> {
         &[0, 1, 4],
         cells.collect(),
     );
+
     if hex {
         for row in &rows {
             out.line(format!("{} {}", row.height, row.evidence_hex));
@@ -37,8 +39,8 @@ pub(super) fn show(session: &Session, hex: bool) -> Result<Output> {
     Ok(out)
 }
 
-const fn sort(sort: EvidenceKind) -> &'static str {
-    match sort {
+const fn describe(kind: EvidenceKind) -> &'static str {
+    match kind {
         EvidenceKind::DoubleVote => "two votes at one height",
         EvidenceKind::DoubleHeader => "two blocks proposed at one height",
         EvidenceKind::RefutedVote => "a vote that contradicts local execution",

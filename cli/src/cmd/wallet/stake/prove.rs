@@ -45,6 +45,7 @@ pub(super) fn prove(session: &Session, args: &ProveArgs) -> Result<Output> {
             found.len()
         ))
     );
+
     let count = found.len();
     let mut rows = Vec::new();
     let mut failures = Vec::new();
@@ -68,6 +69,7 @@ pub(super) fn prove(session: &Session, args: &ProveArgs) -> Result<Output> {
             Err(error) => failures.push(error.context(said)),
         }
     }
+
     if failures.len() == count && count > 0 {
         return Err(failures.swap_remove(0));
     }
