@@ -33,6 +33,7 @@ pub fn check(
         }
         _ => entry.parse().ok(),
     };
+
     let callers = allow
         .iter()
         .filter_map(resolve)
@@ -41,6 +42,7 @@ pub fn check(
     if AllowList(callers).allows(owner, requester) {
         return Ok(());
     }
+
     let entry = name.map_or_else(|| requester.to_string(), MemberName::to_string);
     Err(Failure::declined(format!(
         "the host does not allow native jobs from {entry}; its owner can add \"{entry}\" to \

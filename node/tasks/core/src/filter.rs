@@ -64,11 +64,13 @@ impl NamePattern {
                 latest_star = Some((pattern.clone(), rest.clone()));
                 continue;
             }
+
             match (wanted, rest.next(), &mut latest_star) {
                 (_, None, _) => return wanted.is_none(),
                 (Some(wanted), Some(found), _) if wanted == '?' || wanted == found => {}
                 (_, _, None) => return false,
                 (_, _, Some((after_star, unmatched))) => {
+                    // Let the latest `*` match one more character, and try again.
                     unmatched.next();
                     pattern = after_star.clone();
                     rest = unmatched.clone();

@@ -51,6 +51,7 @@ impl Outbox {
     }
 
     fn add(&mut self, work: RecordFreeWork) -> bool {
+        // Work of different grid intensities shares a batch only when the outbox is crowded.
         let is_crowded = self.0.len() >= EXACT_BATCHES_MAX;
         let fitting = self.0.iter_mut().rfind(|batch| {
             takes(batch, &work)
@@ -66,6 +67,7 @@ impl Outbox {
             batch.extra_ug = batch.extra_ug.saturating_add(work.extra_ug);
             return true;
         }
+
         let has_room = self.0.len() < BATCHES_MAX;
         if has_room {
             self.0.push_back(work);
@@ -90,24 +92,26 @@ fn bounded(work: RecordFreeWork) -> RecordFreeWork {
 
 /// Returns whether `work` may be added to `batch`.
 fn takes(batch: &RecordFreeWork, work: &RecordFreeWork) -> bool {
-    let kind = |it: &RecordFreeWork| {
-        // The ledger counts a job's reported energy only if its batch has CPU time, and neither
-        // fuel nor tokens.
-        let is_metered = it.fuel > 0 || it.tokens > 0;
-        (
-            it.submitter,
-            it.host,
-            it.agent,
-            it.purpose,
-            it.method,
-            it.model,
-            is_metered,
-            it.cpu_us > 0,
-        )
-    };
     batch.batch == UNSEALED
-        && kind(batch) == kind(work)
+        && batch_key(batch) == batch_key(work)
         && batch.parts.saturating_add(work.parts) <= RecordFreeWork::PARTS_MAX
+}
+
+/// Returns what all work in a batch has in common.
+fn batch_key(work: &RecordFreeWork) -> impl PartialEq + use<> {
+    // The ledger counts a job's reported energy only if its batch has CPU time, and neither fuel
+    // nor tokens.
+    let is_metered = work.fuel > 0 || work.tokens > 0;
+    (
+        work.submitter,
+        work.host,
+        work.agent,
+        work.purpose,
+        work.method,
+        work.model,
+        is_metered,
+        work.cpu_us > 0,
+    )
 }
 
 #[cfg(test)]

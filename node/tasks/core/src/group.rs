@@ -119,6 +119,8 @@ impl Barrier {
         if open < self.minimum {
             return Decision::Abort;
         }
+
+        // Enough parts are ready. The others get a grace period to join them.
         if ready >= self.minimum {
             let grace_ends = *self.grace_ends.get_or_insert(now.plus_ms(GRACE_MS));
             return if ready == open || now >= grace_ends {
@@ -127,6 +129,7 @@ impl Barrier {
                 Decision::Wait
             };
         }
+
         self.grace_ends = None;
         if self.yield_ends.is_some_and(|ends| now < ends) {
             if queued > 0 || self.has_resumed_early {
@@ -137,19 +140,23 @@ impl Barrier {
             self.has_resumed_early = true;
             self.yield_ends = None;
         }
+
         if ready == 0 {
             self.yield_at = None;
             return Decision::Wait;
         }
+
+        // Too few parts are ready. Hold their slots for a while, and then yield them, so that two
+        // gangs cannot deadlock.
         let hold_ms = HOLD.delay_ms(self.yields);
         let jitter_ms = random.checked_rem(hold_ms).unwrap_or(0);
-        if now
-            < *self
-                .yield_at
-                .get_or_insert(now.plus_ms(hold_ms).plus_ms(jitter_ms))
-        {
+        let yield_at = *self
+            .yield_at
+            .get_or_insert(now.plus_ms(hold_ms).plus_ms(jitter_ms));
+        if now < yield_at {
             return Decision::Wait;
         }
+
         self.yield_at = None;
         let backoff_ms = hold_ms.saturating_add(jitter_ms.saturating_mul(BACKOFF_JITTER_FACTOR));
         self.yield_ends = (queued > 0).then(|| now.plus_ms(backoff_ms));

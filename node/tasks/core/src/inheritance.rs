@@ -100,6 +100,7 @@ pub fn inherited_out_dir(output_dir: Option<&str>, work_dir: Option<&str>) -> St
     if below == Some(Path::new("")) {
         return String::new();
     }
+
     let mut paths = below
         .into_iter()
         .chain(output_dir.file_name().map(Path::new))
@@ -140,6 +141,7 @@ impl<'a> WrittenFiles<'a> {
         } else {
             PartDirs::new(part, name)
         };
+
         let below_out = match self.spec.program.outputs() {
             Outputs::OutDir => Some(path),
             Outputs::Changes => path
@@ -155,6 +157,7 @@ impl<'a> WrittenFiles<'a> {
             (None, Some(inner)) => (path.to_owned(), [&self.out_dir, &dirs.own, inner].concat()),
             (None, None) => (path.to_owned(), [&dirs.own, path].concat()),
         };
+
         count(&mut self.bytes, &own, &entry)?;
         self.versions.entry(shared).or_default().push((own, entry));
         Ok(())
@@ -174,11 +177,14 @@ impl<'a> WrittenFiles<'a> {
             .filter(|(path, _)| !self.versions.contains_key(*path));
         let mut entries: BTreeMap<_, _> =
             kept.map(|(path, entry)| (path.to_owned(), entry)).collect();
+
         // The clock may have been set back since the dependencies started.
         let earlier = inherited.timed_entries().filter_map(|(_, (_, time))| time);
         let time = earlier
             .map(|time| time.saturating_add(1))
             .fold(started_ns, i64::max);
+
+        // A path that one part has written keeps its name. If several have, each gets its own path.
         let mut separated = PathSample::default();
         for (shared, mut versions) in self.versions {
             if versions
@@ -191,6 +197,7 @@ impl<'a> WrittenFiles<'a> {
                 [(path, _)] => *path = shared,
                 _ => separated.add(&shared),
             }
+
             for (path, entry) in versions {
                 if entries
                     .insert(path.clone(), (entry, Some(time)))
@@ -200,6 +207,7 @@ impl<'a> WrittenFiles<'a> {
                 }
             }
         }
+
         Ok((tree_of(&entries)?, separated))
     }
 }

@@ -95,6 +95,7 @@ fn measure(json: &[u8]) -> Result<Size> {
             rest = after;
             continue;
         }
+
         rest = after;
         let bytes = match byte {
             b',' => VALUE_BYTES,

@@ -222,11 +222,15 @@ pub fn rank(
         now,
         order,
     } = mesh;
+
     let mut agents = matching(registry, request, now);
     let no_active_agent =
         PlacementError::inactive(registry, &agents, now).unwrap_or(PlacementError::NoAgent);
     let is_working = |state| matches!(state, AgentState::Active | AgentState::Frozen);
     agents.retain(|record| registry.state(record.agent, now).is_some_and(is_working));
+
+    // First remove the agents that must not work. Frozen agents stay until their own check, so that
+    // the error can name the freeze.
     keep(&mut agents, |record| {
         policy
             .of_agent(record.agent, record.capabilities)
@@ -241,6 +245,8 @@ pub fn rank(
     keep(&mut agents, |record| {
         health.manual_isolation(record.cluster).map(Into::into)
     })?;
+
+    // Then remove unhealthy agents, unless no other is left.
     avoid(&mut agents, |record| {
         health
             .route(Scope::Cluster(record.cluster), sample)
@@ -249,6 +255,7 @@ pub fn rank(
     avoid(&mut agents, |record| {
         health.avoids(record.cluster.sector, record.host, record.agent)
     });
+
     let cheapest = agents
         .iter()
         .map(|record| record.price_uftns)

@@ -191,17 +191,13 @@ impl<P: Place> Reservations<P> {
     }
 
     fn check_room(&self, node: NodeId, total_max: usize, now: TimeMs) -> Result<(), Failure> {
-        if self
-            .requesters
-            .values()
-            .map(Requester::unclaimed)
-            .sum::<usize>()
-            >= total_max
-        {
+        let unclaimed: usize = self.requesters.values().map(Requester::unclaimed).sum();
+        if unclaimed >= total_max {
             return Err(Failure::busy(format!(
                 "the host has reached its limit of {total_max} reservations"
             )));
         }
+
         let Some(requester) = self.requesters.get(&node) else {
             return Ok(());
         };
@@ -210,6 +206,7 @@ impl<P: Place> Reservations<P> {
                 "the host already has {RESERVATIONS_MAX} reservations of this node"
             )));
         }
+
         match requester.waste.penalty_ms(now).div_ceil(1_000) {
             0 => Ok(()),
             seconds => Err(Failure::busy(format!(

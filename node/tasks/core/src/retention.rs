@@ -224,8 +224,10 @@ impl Retention {
             swept_at: Some(now),
             ..Self::default()
         };
+
         // A task that has waited for long is recent history when it ends.
         tasks.sort_by_key(|task| Reverse(task.ended));
+
         // One oversized submission must not erase everyone's history.
         let mut history = Size { bytes: 0, ..new };
         let mut failures = Size::default();
@@ -256,35 +258,22 @@ impl Retention {
     }
 
     fn check(&self, payer: Payer, new: Size) -> Result<(), RetentionFull> {
-        let fits = |holder: &'static str, held: Size, limit: Size| {
-            let needed = held.plus(new);
-            if needed.exceeds(limit) {
-                Err(RetentionFull {
-                    holder,
-                    needed,
-                    limit,
-                })
-            } else {
-                Ok(())
-            }
-        };
         if let Payer::Token(token) = payer {
-            fits(
-                "token",
-                self.needed_by_token
-                    .get(&token)
-                    .copied()
-                    .unwrap_or_default(),
-                TOKEN_NEEDED_MAX,
-            )?;
+            let of_token = self
+                .needed_by_token
+                .get(&token)
+                .copied()
+                .unwrap_or_default();
+            check_fits("token", of_token.plus(new), TOKEN_NEEDED_MAX)?;
+
             let of_tokens = self
                 .needed_by_token
                 .values()
                 .copied()
                 .fold(Size::default(), Size::plus);
-            fits("node's tokens", of_tokens, ALL_TOKENS_NEEDED_MAX)?;
+            check_fits("node's tokens", of_tokens.plus(new), ALL_TOKENS_NEEDED_MAX)?;
         }
-        fits("node", self.needed, NEEDED_MAX)
+        check_fits("node", self.needed.plus(new), NEEDED_MAX)
     }
 
     fn count(&mut self, payer: Payer, size: Size) {
@@ -294,6 +283,17 @@ impl Retention {
             *held = held.plus(size);
         }
     }
+}
+
+fn check_fits(holder: &'static str, needed: Size, limit: Size) -> Result<(), RetentionFull> {
+    if needed.exceeds(limit) {
+        return Err(RetentionFull {
+            holder,
+            needed,
+            limit,
+        });
+    }
+    Ok(())
 }
 
 #[cfg(test)]

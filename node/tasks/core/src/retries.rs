@@ -6,7 +6,7 @@ use mesh30k_ledger::types::TimeMs;
 use mesh30k_types::failure::{Failure, FailureCode, Retry};
 
 use crate::recent_failures::RecentFailures;
-use crate::schedule::{CandidateId, Placement, Scheduler};
+use crate::schedule::{Candidate, CandidateId, Placement, Scheduler};
 
 /// Maximum number of failed runs of one part.
 const RUNS_MAX: u32 = 5;
@@ -79,11 +79,13 @@ impl Retries {
         let failures = self.parts.entry(part).or_default();
         let runs = failures.tried.entry(on).or_default();
         self.last = Some(failure.clone());
+
         match penalty {
             Penalty::BadInput => Err(failure),
             Penalty::PartDeclined => {
                 *runs = RUNS_PER_CANDIDATE_MAX;
                 failures.last = Some(failure);
+
                 let count = self.parts_declined.entry(on).or_default();
                 *count = count.saturating_add(1);
                 if *count >= PARTS_DECLINED_MAX && !self.delivered.contains(&on) {
@@ -122,7 +124,9 @@ impl Retries {
         let failed = tried
             .filter(|(_, runs)| **runs > 0)
             .filter_map(|(candidate, _)| candidate.agent);
-        failed.for_each(|agent| recent.on_failure(agent, now));
+        for agent in failed {
+            recent.on_failure(agent, now);
+        }
         if let Some(agent) = on.agent {
             recent.on_result(agent);
         }
@@ -140,42 +144,41 @@ impl Retries {
         is_wanted: impl Fn(CandidateId) -> bool,
         now: TimeMs,
     ) -> Option<Placement> {
+        let allowed = scheduler
+            .candidates()
+            .iter()
+            .filter(|it| is_wanted(it.id) && self.allows(part, it.id));
+        let tiers: Vec<_> = allowed
+            .map(|it| (self.tier(scheduler, part, it, now), it.id))
+            .collect();
+        let best_tier = tiers.iter().map(|(tier, _)| *tier).min()?;
+        let is_in_tier = |on| tiers.contains(&(best_tier, on));
+
+        let best = scheduler.choose(input_bytes, backlog, is_in_tier, now)?;
+        if !is_last_resort(recent, best.candidate.id, now) {
+            return Some(best);
+        }
+
+        let is_healthy = |on| is_in_tier(on) && !is_last_resort(recent, on, now);
+        scheduler
+            .choose(input_bytes, backlog, is_healthy, now)
+            .or(Some(best))
+    }
+
+    fn tier(&self, scheduler: &Scheduler, part: u32, candidate: &Candidate, now: TimeMs) -> Tier {
+        if self.runs(part, candidate.id).unwrap_or(0) > 0 {
+            return Tier::Failed;
+        }
+
+        // Cheap Sybil hosts could use up a part's runs, so prefer known hosts after a few misses.
         let is_wary = self
             .parts
             .get(&part)
             .is_some_and(|failures| failures.tried.len() >= CANDIDATES_TRIED_MAX);
-        let allowed = || {
-            scheduler
-                .candidates()
-                .iter()
-                .filter(|it| is_wanted(it.id) && self.allows(part, it.id))
-        };
-        let untried = || allowed().filter(|it| self.runs(part, it.id).unwrap_or(0) == 0);
-        let established =
-            untried().filter(|it| is_wary && it.is_established && scheduler.is_working(it, now));
-        let tiers: [Vec<_>; 3] = [
-            established.collect(),
-            untried().collect(),
-            allowed().collect(),
-        ];
-        let tier = tiers.iter().find(|tier| !tier.is_empty())?;
-        let is_in_tier = |on: CandidateId| tier.iter().any(|it| it.id == on);
-        let is_last_resort = |on: CandidateId| {
-            on.agent
-                .is_some_and(|agent| recent.is_last_resort(agent, now))
-        };
-        let best = scheduler.choose(input_bytes, backlog, is_in_tier, now)?;
-        if !is_last_resort(best.candidate.id) {
-            return Some(best);
+        if is_wary && candidate.is_established && scheduler.is_working(candidate, now) {
+            return Tier::Established;
         }
-        scheduler
-            .choose(
-                input_bytes,
-                backlog,
-                |on| is_in_tier(on) && !is_last_resort(on),
-                now,
-            )
-            .or(Some(best))
+        Tier::Untried
     }
 
     /// Returns whether a part may run on a candidate.
@@ -218,6 +221,19 @@ impl Retries {
             _ => Ok(()),
         }
     }
+}
+
+/// How suitable a candidate is for a part's next run, best first.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Tier {
+    Established,
+    Untried,
+    Failed,
+}
+
+fn is_last_resort(recent: &RecentFailures, on: CandidateId, now: TimeMs) -> bool {
+    on.agent
+        .is_some_and(|agent| recent.is_last_resort(agent, now))
 }
 
 #[cfg(test)]

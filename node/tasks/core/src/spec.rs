@@ -443,10 +443,12 @@ impl TaskSpec {
     fn check_group(&self) -> Result<(), SpecError> {
         let options = &self.options;
         if !options.is_group() {
-            return options
-                .minimum
-                .map_or(Ok(()), |_| Err(SpecError::MinimumWithoutGroup));
+            return match options.minimum {
+                Some(_) => Err(SpecError::MinimumWithoutGroup),
+                None => Ok(()),
+            };
         }
+
         if options.verify.is_some_and(|verify| verify != Verify::Never) {
             return Err(SpecError::GroupOption("--verify"));
         }
@@ -456,6 +458,7 @@ impl TaskSpec {
         if options.at_most_once {
             return Err(SpecError::GroupOption("`at_most_once`"));
         }
+
         match self.parts.len() {
             _ if !options.all => self.check_group_size(),
             1 => Ok(()),
@@ -486,6 +489,7 @@ impl TaskSpec {
         if !(1..=PARTS_MAX).contains(&self.parts.len()) {
             return Err(SpecError::Parts(self.parts.len()));
         }
+
         let names = self.parts.iter().map(|part| &part.name);
         let dirs = self.options.output_dir.iter().chain(&self.options.work_dir);
         if names
@@ -496,6 +500,7 @@ impl TaskSpec {
             return Err(SpecError::Text);
         }
         self.options.check_lengths()?;
+
         let timeout_ms = self.options.timeout_ms.unwrap_or(0);
         let is_possible =
             |within_ms: &u64| (1..=WITHIN_MS_MAX).contains(&within_ms.saturating_sub(timeout_ms));
@@ -509,6 +514,7 @@ impl TaskSpec {
                 timeout: SpanMs(timeout_ms),
             });
         }
+
         if self
             .options
             .mandate
@@ -547,6 +553,7 @@ impl TaskSpec {
                 tree: BlobRef::of(b""),
             });
         }
+
         // A job copies all shared settings, so build it only for the parts that come closest to its
         // limits.
         let largest = self
@@ -554,10 +561,11 @@ impl TaskSpec {
             .iter()
             .max_by_key(|part| encode(&(&part.args, &part.mounts)).len());
         let most_mounts = self.parts.iter().max_by_key(|part| part.mounts.len());
-        largest
-            .into_iter()
-            .chain(most_mounts)
-            .try_for_each(|part| self.check_part(&program, part))?;
+        for part in largest.into_iter().chain(most_mounts) {
+            self.check_part(&program, part)?;
+        }
+
+        // Check every part against a copy of the program that has almost no shared settings.
         if let Program::Wasm(WasmProgram {
             args, env, mounts, ..
         })

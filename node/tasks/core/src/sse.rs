@@ -19,12 +19,12 @@ pub struct Event {
 /// Formats the event as it is sent.
 impl fmt::Display for Event {
     fn fmt(&self, formatter: &mut fmt::Formatter) -> fmt::Result {
-        self.name
-            .iter()
-            .try_for_each(|name| writeln!(formatter, "event: {name}"))?;
-        self.data
-            .lines()
-            .try_for_each(|line| writeln!(formatter, "data: {line}"))?;
+        if let Some(name) = &self.name {
+            writeln!(formatter, "event: {name}")?;
+        }
+        for line in self.data.lines() {
+            writeln!(formatter, "data: {line}")?;
+        }
         writeln!(formatter)
     }
 }

@@ -396,17 +396,20 @@ impl Bill {
         let Some(footprint) = run.footprint else {
             return;
         };
+
         self.fuel = self.fuel.saturating_add(run.fuel);
         self.reported_energy_mj = self
             .reported_energy_mj
             .saturating_add(run.reported_energy_mj);
         self.energy_method = self.energy_method.max(Some(run.energy_method));
+
         let reported_ug = carbon_ug(
             run.reported_energy_mj,
             footprint.intensity.mg_per_kwh,
             footprint.renewable_ppm,
         );
         self.reported_carbon_ug = self.reported_carbon_ug.saturating_add(reported_ug);
+
         if is_extra {
             self.add_extra_run(Some(footprint));
         } else {

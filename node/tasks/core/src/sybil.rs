@@ -51,6 +51,7 @@ pub fn shortlist(ranked: &[Standing], prefer: Prefer) -> Vec<usize> {
         .enumerate()
         .partition(|(_, it)| seen.insert(it.host));
     hosts.sort_by_key(|(_, it)| Reverse(it.bond.min(BOND_MAX)));
+
     let group = |is_member: &dyn Fn(&Standing) -> bool| -> Vec<_> {
         hosts.iter().filter(|(_, it)| is_member(it)).collect()
     };
@@ -61,6 +62,7 @@ pub fn shortlist(ranked: &[Standing], prefer: Prefer) -> Vec<usize> {
         group(&|it| it.bond >= BOND_MIN),
         clean,
     ];
+
     let in_turn = (0..CANDIDATES_MAX).flat_map(|turn| {
         groups
             .iter()
@@ -69,6 +71,7 @@ pub fn shortlist(ranked: &[Standing], prefer: Prefer) -> Vec<usize> {
     let newcomers = group(&|it| !it.is_established())
         .into_iter()
         .take(NEWCOMER_PLACES);
+
     let mut chosen = BTreeSet::new();
     let order = newcomers
         .chain(in_turn)

@@ -78,6 +78,7 @@ impl Trust {
             Verify::Sampled if self.has_passed_probation() => {}
             Verify::Sampled | Verify::Always => return CERTAIN_PPM,
         }
+
         let is_provable = fuel <= PROOF_FUEL_MAX;
         // A liar gains price / probability on average before it is caught. Keep that below half of
         // its stake. The stake is the trust that it has earned, so cheap honest parts do not cover
@@ -88,6 +89,7 @@ impl Trust {
         } else {
             earned
         };
+
         let by_price = price.0.saturating_mul(2 * CERTAIN_PPM).checked_div(stake);
         let by_price = by_price.unwrap_or(if price.is_zero() { 0 } else { CERTAIN_PPM });
         let by_history = CERTAIN_PPM.checked_div(self.matches).unwrap_or(CERTAIN_PPM);

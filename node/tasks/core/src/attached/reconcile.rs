@@ -52,20 +52,29 @@ pub fn diff(
     observed: &BTreeMap<AgentId, Observed>,
     compare: Compare,
 ) -> Vec<AgentUpdate> {
-    let update = |record: &AgentRecord| {
-        let agent = observed.get(&record.id);
-        let is_subscriber = agent.is_some_and(|agent| agent.is_subscriber);
-        let class = wanted_class(record, agent);
-        let is_subscription_stale =
-            is_subscriber != record.capabilities.contains(Capabilities::ACTUATE);
-        let is_class_stale = compare == Compare::SubscriptionsAndClasses && class != record.class;
-        (is_subscription_stale || is_class_stale).then_some(AgentUpdate {
-            agent: record.id,
-            class,
-            is_subscriber,
-        })
-    };
-    records.iter().filter_map(update).collect()
+    records
+        .iter()
+        .filter_map(|record| update_for(record, observed.get(&record.id), compare))
+        .collect()
+}
+
+/// Returns the update that `record` needs, or `None` if it agrees with what was observed.
+fn update_for(
+    record: &AgentRecord,
+    agent: Option<&Observed>,
+    compare: Compare,
+) -> Option<AgentUpdate> {
+    let is_subscriber = agent.is_some_and(|agent| agent.is_subscriber);
+    let class = wanted_class(record, agent);
+
+    let is_subscription_stale =
+        is_subscriber != record.capabilities.contains(Capabilities::ACTUATE);
+    let is_class_stale = compare == Compare::SubscriptionsAndClasses && class != record.class;
+    (is_subscription_stale || is_class_stale).then_some(AgentUpdate {
+        agent: record.id,
+        class,
+        is_subscriber,
+    })
 }
 
 fn wanted_class(record: &AgentRecord, observed: Option<&Observed>) -> AgentClass {
@@ -76,6 +85,8 @@ fn wanted_class(record: &AgentRecord, observed: Option<&Observed>) -> AgentClass
     let Some((median_us, p95_us)) = observed.response_us else {
         return record.class;
     };
+
+    // An agent near the border of two classes keeps its class, so that the record does not flap.
     let near = |time_us: u64| {
         MARGINS_PERCENT
             .into_iter()

@@ -276,6 +276,7 @@ impl Worker {
     fn expire(&mut self, now_us: u64) {
         self.skip_pause(now_us);
         let is_present = self.is_present(now_us);
+
         let overdue = self
             .open
             .iter()
@@ -289,6 +290,7 @@ impl Worker {
                     (is_left || !is_present).then_some((*id, WorkError::Absent))
                 }
             });
+
         for (id, error) in overdue.collect::<Vec<_>>() {
             self.end(now_us, id, Err(error));
         }

@@ -32,6 +32,7 @@ impl Backlog {
     pub fn poll(&mut self, now: TimeMs) -> Vec<Action> {
         self.probations.expire(now);
         let mut actions = Vec::new();
+
         while let Some(&(_, sequence)) = self
             .deadlines
             .first()
@@ -41,9 +42,12 @@ impl Backlog {
             self.remove(sequence);
             actions.push(Action::Expire { sequence });
         }
+
         while let Some(&(_, class)) = self.parked.first().filter(|(until, _)| *until <= now) {
             self.update(class, |state| state.parked_until = None);
         }
+
+        // Each start changes the window, so compute it again until no task can start.
         loop {
             let window = self.window();
             actions.extend(
@@ -54,6 +58,7 @@ impl Backlog {
             if let Some(&oldest) = window.first() {
                 actions.extend(self.reserve_ahead(oldest, now));
             }
+
             let turn = self
                 .next_turn(&window, now)
                 .or_else(|| self.displacing_turn(&window, now));
@@ -79,6 +84,7 @@ impl Backlog {
         let displacements = window.iter().flat_map(|head| self.displacements(*head));
         let deadline = self.deadlines.first().map(|(deadline, _)| *deadline);
         let parked = self.parked.first().map(|(until, _)| *until);
+
         let timers = surveys
             .chain(displacements.map(|(due, ..)| due))
             .chain(deadline)
@@ -157,6 +163,7 @@ impl Backlog {
     }
 
     fn next_turn(&self, window: &[Head], now: TimeMs) -> Option<(Head, Turn)> {
+        // While a class waits for its survey, no younger class may take a grant of the same demand.
         let mut undecided = BTreeSet::new();
         window.iter().find_map(|&(sequence, class)| {
             let state = self.classes.get(&class)?;
@@ -260,8 +267,11 @@ impl Backlog {
             }
             Turn::Resumed => true,
         };
+
         self.update(class, |state| {
-            state.held_by.extend(holds_class.then_some(sequence));
+            if holds_class {
+                state.held_by.insert(sequence);
+            }
             state.hostless_since = if let Turn::Probe { since } = turn {
                 Some(since)
             } else {
@@ -269,6 +279,7 @@ impl Backlog {
             };
             state.refresh_soon(now);
         });
+
         self.probations.join(class, now);
         self.remove(sequence);
         self.drivers.insert(sequence, (class, turn));
@@ -299,18 +310,25 @@ impl Backlog {
     /// Makes the reservations that the window needs, and releases the others.
     fn reserve(&mut self, window: &[Head], now: TimeMs, actions: &mut Vec<Action>) {
         let wanted = self.wanted(window, now);
+
         let unsurveyed = window
             .iter()
             .filter(|(_, class)| self.hosts(*class).is_none());
         let undecided: BTreeSet<_> = unsurveyed.map(|(_, class)| class.demand).collect();
+
+        // Keep the reservations of a demand that still waits for a survey, because it may need
+        // them.
         self.reservations.retain(|&(demand, on), reservation| {
             let is_kept = wanted.contains_key(&(demand, on)) || undecided.contains(&demand);
-            actions.extend((!is_kept).then_some(Action::Release {
-                reservation: reservation.id,
-                on,
-            }));
+            if !is_kept {
+                actions.push(Action::Release {
+                    reservation: reservation.id,
+                    on,
+                });
+            }
             is_kept
         });
+
         for ((demand, on), (sequence, class)) in wanted {
             let starting = self
                 .starting
@@ -349,6 +367,7 @@ impl Backlog {
         self.head_starts
             .retain(|demand, _| demands.contains(demand));
         self.probation_check = None;
+
         let mut wanted = BTreeMap::new();
         for &(sequence, class) in window {
             let hosts = self
@@ -358,6 +377,9 @@ impl Backlog {
             let Some(Hosts::Free { ranked, load, .. }) = hosts else {
                 continue;
             };
+
+            // If the best host has room, it gets a head start before the demand queues on the
+            // others too.
             let head_start_ms = match load {
                 HostLoad::Idle | HostLoad::HasRoom => HEAD_START_MS,
                 HostLoad::Full => 0,
@@ -371,6 +393,7 @@ impl Backlog {
             } else {
                 ranked.len()
             };
+
             let admitted = self.probations.admitted((sequence, class), ranked);
             if admitted.len() < ranked.len() {
                 self.probation_check = Some(now.plus_ms(PROBATION_CHECK_MS));

@@ -110,6 +110,7 @@ impl Class {
                 )
             }
         };
+
         let purpose = encode(&options.purpose.unwrap_or_default());
         let is_batch = submission.spec.is_batch();
         let hosts = (&options.hosts, options.excluded_host);
@@ -120,11 +121,13 @@ impl Class {
             is_batch,
         ));
         let payment = encode(&(submission.rate_max, submission.submitter.payer().is_token()));
+
         let needs = Hash::derive("mesh30k backlog demand v1", &[&needs, &purpose]);
         let program = Hash::derive(
             "mesh30k backlog class v1",
             &[&program, &placement, &payment],
         );
+
         let has_probation =
             submission.spec.is_patient() && !matches!(submission.spec.program, Program::Wasm(_));
         Self {
@@ -154,6 +157,7 @@ impl Hosts {
         {
             return Self::Paid;
         }
+
         let mut scheduler = Scheduler::new(submission.spec.options.prefer);
         scheduler.set_candidates(candidates);
         let input_bytes = submission
@@ -170,6 +174,7 @@ impl Hosts {
             };
             return Self::None { is_final };
         };
+
         let ready = scheduler.ready(now);
         // A call by name goes to another member's agent only while this node's own has no room.
         let is_named_call =

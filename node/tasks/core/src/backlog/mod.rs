@@ -238,6 +238,8 @@ impl Backlog {
         if let Some(probation) = self.probations.get(class) {
             probation.grant_parole(now);
         }
+
+        // The longer a class has waited for free hosts, the less often it surveys them.
         let age_ms = if matches!(hosts, Hosts::Free { .. }) {
             now.since_ms(state.created)
         } else {
@@ -245,6 +247,7 @@ impl Backlog {
         };
         let delay_ms = (age_ms / SURVEY_AGE_DIVISOR).clamp(SURVEY_MS_MIN, SURVEY_MS_MAX);
         state.survey_due = Some(now.plus_ms(delay_ms));
+
         // Refusals replace the hosts of the last survey, so if those are still there, one has kept
         // a reservation.
         if let Some(Hosts::Free { .. }) = state.hosts.replace(hosts) {
@@ -375,12 +378,14 @@ impl Backlog {
         let Some(state) = self.classes.get_mut(&class) else {
             return;
         };
+
         if let Some(oldest) = state.tasks.first() {
             self.ready.remove((*oldest, class));
         }
         if let Some(until) = state.parked_until {
             self.parked.remove(&(until, class));
         }
+
         change(state);
         match (state.tasks.first(), state.parked_until) {
             _ if !state.held_by.is_empty() => {}

@@ -81,40 +81,24 @@ impl Occupancy {
     /// # Errors
     /// Returns the first limit that the task would exceed.
     pub fn check(&self, weight: Weight) -> Result<(), QueueFull> {
-        let kind = weight.kind;
-        let tasks_max = if kind == TaskKind::Queued {
-            QUEUED_MAX
-        } else {
-            UNQUEUED_MAX
-        };
-        let fits = |holder: &'static str, total: Total, quarters: u64| {
-            let tasks = total.tasks.saturating_add(1);
-            let mib = total.bytes.saturating_add(weight.bytes).div_ceil(1 << 20);
-            for (unit, value, node_limit) in [("", tasks, tasks_max), (" MiB of", mib, MIB_MAX)] {
-                let limit = node_limit.saturating_mul(quarters) / 4;
-                if value > limit {
-                    return Err(QueueFull {
-                        holder,
-                        kind,
-                        unit,
-                        value,
-                        limit,
-                    });
-                }
-            }
-            Ok(())
-        };
-        let total_of =
-            |token: Option<Hash>| self.0.get(&(kind, token)).copied().unwrap_or_default();
         if let Payer::Token(token) = weight.payer {
-            fits("this token", total_of(Some(token)), TOKEN_QUARTERS)?;
-            fits(
+            weight.check_fits(
+                "this token",
+                self.total_of(weight.kind, Some(token)),
+                TOKEN_QUARTERS,
+            )?;
+            weight.check_fits(
                 "all tokens",
-                self.total_of_tokens(kind),
+                self.total_of_tokens(weight.kind),
                 ALL_TOKENS_QUARTERS,
             )?;
         }
-        fits("this node", total_of(None), 4)
+        weight.check_fits("this node", self.total_of(weight.kind, None), 4)
+    }
+
+    /// Returns the total of one token, or of the whole node for `None`.
+    fn total_of(&self, kind: TaskKind, token: Option<Hash>) -> Total {
+        self.0.get(&(kind, token)).copied().unwrap_or_default()
     }
 
     fn total_of_tokens(&self, kind: TaskKind) -> Total {
@@ -189,6 +173,7 @@ impl Weight {
         let of_command = command
             .into_iter()
             .flat_map(|(args, env)| args.iter().chain(env.keys()).chain(env.values()));
+
         // A stored task keeps the names of its secrets, each with an empty value.
         let secret_names = options.secrets.names();
         let no_value = String::new();
@@ -199,6 +184,7 @@ impl Weight {
             .chain([&spec.label])
             .chain(dirs);
         let string_bytes = strings.map(|string| string.len().saturating_add(STRING_BYTES));
+
         let part_bytes = spec.parts.iter().map(Self::part_bytes);
         let list_bytes = encode(&(
             spec.program.mounts(),
@@ -207,11 +193,43 @@ impl Weight {
             &options.mandate,
         ))
         .len();
+
         let sizes = string_bytes.chain(part_bytes).chain([
             list_bytes,
             options.after.len().saturating_mul(DEPENDENCY_BYTES),
         ]);
         sizes.fold(TASK_BYTES, usize::saturating_add) as u64
+    }
+
+    /// Checks that `total` and this task together stay within `quarters` of the node's limits.
+    fn check_fits(
+        &self,
+        holder: &'static str,
+        total: Total,
+        quarters: u64,
+    ) -> Result<(), QueueFull> {
+        let kind = self.kind;
+        let tasks_max = if kind == TaskKind::Queued {
+            QUEUED_MAX
+        } else {
+            UNQUEUED_MAX
+        };
+        let tasks = total.tasks.saturating_add(1);
+        let mib = total.bytes.saturating_add(self.bytes).div_ceil(1 << 20);
+
+        for (unit, value, node_limit) in [("", tasks, tasks_max), (" MiB of", mib, MIB_MAX)] {
+            let limit = node_limit.saturating_mul(quarters) / 4;
+            if value > limit {
+                return Err(QueueFull {
+                    holder,
+                    kind,
+                    unit,
+                    value,
+                    limit,
+                });
+            }
+        }
+        Ok(())
     }
 
     /// Estimates the memory of one part.

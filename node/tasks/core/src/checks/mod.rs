@@ -95,6 +95,7 @@ impl Checks {
         let mut verdict = Verdict::default();
         let choices = match output.finish() {
             Ok(choices) => choices,
+            // An answer that cannot be read fails every check.
             Err(reason) => {
                 for (number, (check, _)) in (1..).zip(self.0.iter()) {
                     verdict.fail(&check.label(number), &reason.to_string());
@@ -102,6 +103,7 @@ impl Checks {
                 return (verdict, Vec::new());
             }
         };
+
         let mut questions = Vec::new();
         for (number, (check, matcher)) in (1..).zip(self.0.iter()) {
             let label = check.label(number);
@@ -119,6 +121,7 @@ impl Checks {
                 verdict.fail(&label, &reason);
             }
         }
+
         // A blocked answer must not reach a checking agent, either.
         questions.retain(|_| verdict.blocked.is_none());
         (verdict, questions)
@@ -145,6 +148,7 @@ impl Matcher {
                 .find_map(|text| patterns::find_unescaped(text, find))?;
             Some(format!("the answer contains {kind}"))
         };
+
         match self {
             Self::Secrets => found(&patterns::find_secret),
             Self::Pii => found(&patterns::find_pii),

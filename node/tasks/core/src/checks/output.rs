@@ -128,12 +128,11 @@ impl Output {
     /// Adds the next bytes. They can end anywhere.
     pub fn feed(&mut self, bytes: &[u8]) {
         match self.head.format {
-            Format::Events => self
-                .parser
-                .feed(bytes)
-                .iter()
-                .flatten()
-                .for_each(|event| self.read_event(event)),
+            Format::Events => {
+                for event in self.parser.feed(bytes).iter().flatten() {
+                    self.read_event(event);
+                }
+            }
             Format::Json | Format::Text => self.unparsed.extend_from_slice(bytes),
             Format::Audio(_) => {}
         }
@@ -141,10 +140,9 @@ impl Output {
 
     pub(super) fn finish(mut self) -> Result<Vec<Choice>, Unreadable> {
         if self.head.format == Format::Events {
-            self.parser
-                .unterminated()
-                .iter()
-                .for_each(|event| self.read_event(event));
+            for event in self.parser.unterminated() {
+                self.read_event(&event);
+            }
         } else {
             let body = std::mem::take(&mut self.unparsed);
             let payload = (self.head.format == Format::Json).then(|| Payload::parse(&body));
@@ -157,9 +155,12 @@ impl Output {
                 self.standard.add_aside(&body);
             }
         }
+
         if let Some(reason) = self.unreadable {
             return Err(reason);
         }
+
+        // A stream without any content is checked as an empty answer.
         if self
             .standard
             .0
@@ -169,18 +170,8 @@ impl Output {
         {
             self.standard.choice(Source::Plain);
         }
+
         let is_error = !self.head.is_success();
-        let is_aside = |source: Source| {
-            is_error
-                || matches!(
-                    source,
-                    Source::Aside
-                        | Source::ChatDeltas(_)
-                        | Source::MessageDeltas
-                        | Source::MessageBlocks
-                        | Source::InfillPieces
-                )
-        };
         let choices = [self.standard]
             .into_iter()
             .chain(self.lenient)
@@ -190,7 +181,7 @@ impl Output {
                 !matches!(source, Source::ChatRepeated(_)) || choice.texts().next().is_some()
             })
             .map(|(source, choice)| Choice {
-                is_aside: is_aside(source),
+                is_aside: is_error || source.is_aside(),
                 ..choice
             })
             .collect())
@@ -199,19 +190,35 @@ impl Output {
     fn read_event(&mut self, event: &Event) {
         let payload = Payload::of_event(event);
         self.unreadable = self.unreadable.or(unreadable(&payload, event));
+
         let mut lines = payload.separate_lines(event).peekable();
         if lines.peek().is_none() || payload.ending() == Some(Ending::Failed) {
             self.standard.read_data(&event.data, &payload);
-            self.lenient
-                .iter_mut()
-                .for_each(|lenient| lenient.read_data(&event.data, &payload));
+            if let Some(lenient) = &mut self.lenient {
+                lenient.read_data(&event.data, &payload);
+            }
         }
+
         for (line, payload) in lines {
             self.unreadable = self.unreadable.or(unreadable(&payload, event));
             self.lenient
                 .get_or_insert_with(|| self.standard.clone())
                 .read_data(line, &payload);
         }
+    }
+}
+
+impl Source {
+    /// Returns whether the text is not one of the answer's choices.
+    const fn is_aside(self) -> bool {
+        matches!(
+            self,
+            Self::Aside
+                | Self::ChatDeltas(_)
+                | Self::MessageDeltas
+                | Self::MessageBlocks
+                | Self::InfillPieces
+        )
     }
 }
 
@@ -227,10 +234,13 @@ impl View {
     /// Reads one event or one whole answer. Returns `false` if it is in none of the known formats.
     fn read(&mut self, payload: &Payload) -> bool {
         let value = payload.json();
-        payload
-            .choices()
-            .for_each(|update| self.read_choice(update));
-        payload.blocks().for_each(|block| self.read_block(block));
+        for update in payload.choices() {
+            self.read_choice(update);
+        }
+        for block in payload.blocks() {
+            self.read_block(block);
+        }
+
         if let Some(piece) = payload.infill() {
             self.choice(Source::Infill(index_of(value, 0)))
                 .add(None, piece);
@@ -239,6 +249,7 @@ impl View {
         if let Some(whole) = payload.transcript() {
             self.choice(Source::Transcript).add(None, whole);
         }
+
         for (position, item) in (0_u64..).zip(items(payload.response(), "output")) {
             let response = self.choice(Source::Response);
             let kind = text(item, "type");
@@ -248,6 +259,7 @@ impl View {
                 None => response.add(Some(position), item),
             }
         }
+
         let kind = payload.kind();
         if let Some(delta) = payload.delta().filter(|_| kind == "transcript.text.delta") {
             self.choice(Source::TranscriptDeltas).add(None, delta);
@@ -260,6 +272,7 @@ impl View {
                 delta,
             );
         }
+
         let asides = [
             "/error",
             "/response/error",
@@ -279,6 +292,7 @@ impl View {
         {
             self.add_aside(aside.to_string().as_bytes());
         }
+
         payload.is_recognised()
     }
 
@@ -295,6 +309,7 @@ impl View {
             self.choice(Source::Chat(update.index))
                 .add_message(update.addition());
         }
+
         let Some(delta) = update.delta else { return };
         self.choice(Source::ChatDeltas(update.index))
             .add_message(delta);

@@ -146,6 +146,7 @@ fn unescape(text: &[u8]) -> Option<Vec<u8>> {
     if !text.contains(&b'\\') {
         return None;
     }
+
     let mut plain = Vec::with_capacity(text.len());
     let mut rest = text;
     while let Some((first, tail)) = rest.split_first() {
@@ -160,12 +161,14 @@ fn unescape(text: &[u8]) -> Option<Vec<u8>> {
                     after,
                 ))
             });
-        plain.extend_from_slice(
-            decoded
-                .as_ref()
-                .map_or(std::slice::from_ref(first), |(letter, _)| letter.as_bytes()),
-        );
-        rest = decoded.map_or(tail, |(_, after)| after);
+
+        if let Some((letter, after)) = decoded {
+            plain.extend_from_slice(letter.as_bytes());
+            rest = after;
+        } else {
+            plain.push(*first);
+            rest = tail;
+        }
     }
     Some(plain)
 }

@@ -72,7 +72,10 @@ impl Schema {
     /// Compiles a schema, and subtracts its patterns from `patterns_left`.
     pub(super) fn compile(schema: &Value, patterns_left: &mut usize) -> Result<Self, RuleError> {
         let mut schema = schema.clone();
-        schema.as_object_mut().map(|fields| fields.remove("$id"));
+        if let Some(fields) = schema.as_object_mut() {
+            fields.remove("$id");
+        }
+
         let text = schema.to_string();
         if text.len() > SCHEMA_BYTES_MAX {
             return Err(RuleError::SchemaTooLong(text.len()));
@@ -84,6 +87,7 @@ impl Schema {
         if pointer_bytes > POINTER_BYTES_MAX {
             return Err(RuleError::PointersTooLong(pointer_bytes));
         }
+
         let mut walk = Walk {
             root: &schema,
             subschemas: 0,
@@ -92,6 +96,7 @@ impl Schema {
         };
         let width = walk.width(&schema, 0)?;
         *patterns_left = patterns_left.saturating_sub(walk.patterns.len());
+
         let pattern_bytes = walk.patterns.len().saturating_mul(PATTERN_MEMORY_BYTES);
         let memory_bytes = walk
             .subschemas
@@ -99,6 +104,7 @@ impl Schema {
             .saturating_add(pattern_bytes);
         let memory_bytes =
             memory_bytes.saturating_add(pointer_bytes.saturating_mul(POINTER_MEMORY_FACTOR));
+
         let mut compiler = Compiler::new();
         let mut schemas = Schemas::new();
         // The default loader reads files.
@@ -112,6 +118,8 @@ impl Schema {
         };
         compiler.add_resource(LOCATION, schema).map_err(describe)?;
         let root = compiler.compile(LOCATION, &mut schemas).map_err(describe)?;
+
+        // A second schema wraps the first, for answers that are too large to explain a failure.
         let verdict = json!({ "if": { "$ref": LOCATION }, "else": false });
         compiler
             .add_resource(VERDICT_LOCATION, verdict)
@@ -119,6 +127,7 @@ impl Schema {
         let verdict = compiler
             .compile(VERDICT_LOCATION, &mut schemas)
             .map_err(describe)?;
+
         Ok(Self {
             schemas,
             root,
@@ -134,6 +143,7 @@ impl Schema {
         let Ok(value) = parse_untrusted::<Value>(text) else {
             return Some("the answer is not JSON".to_owned());
         };
+
         let size = size_of(&value);
         let limit = STEPS_MAX.checked_div(self.width).unwrap_or(STEPS_MAX);
         if size > limit {
@@ -147,6 +157,7 @@ impl Schema {
                 "the answer does not match the schema, and is too large to say where".to_owned()
             });
         }
+
         let error = self.schemas.validate(&value, self.root).err()?;
         let cause = std::iter::successors(Some(&error), |error| error.causes.first())
             .last()
@@ -176,6 +187,7 @@ impl<'a> Walk<'a> {
         if self.subschemas > SUBSCHEMAS_MAX {
             return Err(RuleError::TooManySubschemas);
         }
+
         let depth = depth.saturating_add(1);
         let mut total = usize::from(!schema.is_string());
         for item in schema.as_array().into_iter().flatten() {

@@ -55,16 +55,8 @@ impl Verdict {
     /// passes only if the first word of each reply is `pass`. The rest of a reply is dropped,
     /// because it may quote the answer.
     pub fn on_replies(&mut self, check: &AgentCheck, replies: Result<Vec<Vec<u8>>, NoReply>) {
-        let passes = |reply: &Vec<u8>| {
-            let mut words = reply
-                .split(|byte| !byte.is_ascii_alphanumeric())
-                .filter(|word| !word.is_empty());
-            words
-                .next()
-                .is_some_and(|word| word.eq_ignore_ascii_case(b"pass"))
-        };
         let reason = match replies {
-            Ok(replies) if replies.iter().all(passes) => return,
+            Ok(replies) if replies.iter().all(|reply| is_pass(reply)) => return,
             Ok(_) => "rejected the answer".to_owned(),
             Err(reason) => reason.to_string(),
         };
@@ -82,6 +74,14 @@ impl Verdict {
             self.flags.push(message);
         }
     }
+}
+
+/// Returns whether the first word of a checking agent's reply is `pass`.
+fn is_pass(reply: &[u8]) -> bool {
+    let mut words = reply.split(|byte| !byte.is_ascii_alphanumeric());
+    words
+        .find(|word| !word.is_empty())
+        .is_some_and(|word| word.eq_ignore_ascii_case(b"pass"))
 }
 
 impl fmt::Display for Label {

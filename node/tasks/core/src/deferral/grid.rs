@@ -47,6 +47,7 @@ impl Grid {
             .history
             .last()
             .map_or(this_hour, |last| hour_number(last.hour).min(this_hour));
+
         let profile = self.profile(read_hour);
         let usual = move |hour: u64| profile.get(hour_of_day(hour)).copied().flatten();
         let usual_when_read = usual(read_hour).unwrap_or(self.mg_per_kwh);
@@ -54,6 +55,7 @@ impl Grid {
         let hours = (read_hour..=u64::MAX)
             .zip(kept_ppm)
             .skip_while(move |(hour, _)| *hour < this_hour);
+
         hours.map(move |(hour, kept_ppm)| {
             if hour == read_hour {
                 return Some(self.mg_per_kwh);
@@ -65,6 +67,8 @@ impl Grid {
             {
                 return Some(provided.mg_per_kwh);
             }
+
+            // Add what is left of the anomaly, which is the last reading minus its usual value.
             let raised = usual(hour)?.saturating_add(share(self.mg_per_kwh, kept_ppm));
             Some(raised.saturating_sub(share(usual_when_read, kept_ppm)))
         })

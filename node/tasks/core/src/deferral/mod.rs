@@ -98,6 +98,8 @@ pub fn decide(now: TimeMs, terms: Terms, grids: &[Grid]) -> Option<Wait> {
         .timeout_ms
         .map_or(1, |ms| ms.div_ceil(HOUR_MS))
         .clamp(1, RUN_HOURS_MAX);
+
+    // Compare a run on the cleanest grid now with the cleanest run that starts in a later hour.
     let means: Vec<Vec<u64>> = grids
         .iter()
         .map(|grid| run_means(grid, now, wait_hours, run_hours))
@@ -112,11 +114,13 @@ pub fn decide(now: TimeMs, terms: Terms, grids: &[Grid]) -> Option<Wait> {
         now_mg_per_kwh,
         forecast_mg_per_kwh,
     };
+
     let trivial_ppm = if terms.has_waited {
         CONTINUE_GAIN_PPM
     } else {
         BEGIN_GAIN_PPM
     };
+
     let dirtiest_mg_per_kwh = *means.iter().filter_map(|means| means.first()).max()?;
     let overflow_mg_per_kwh = dirtiest_mg_per_kwh
         .saturating_sub(now_mg_per_kwh)

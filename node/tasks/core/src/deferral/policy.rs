@@ -81,6 +81,7 @@ impl Deferral {
         if now >= latest_start {
             return Decision::Start(StartReason::Deadline);
         }
+
         if let Some(wait) = decide(now, self.terms, grids) {
             self.warm_up_tries = 0;
             self.terms.has_waited = true;
@@ -89,6 +90,7 @@ impl Deferral {
                 SleepReason::CleanerPower(wait),
             );
         }
+
         if grids
             .iter()
             .any(|grid| grid.has_forecast(now, latest_start))
@@ -98,15 +100,18 @@ impl Deferral {
         if grids.iter().any(|grid| !grid.history.is_empty()) {
             return Decision::Start(StartReason::NoForecast);
         }
+
         if grids.is_empty() && self.terms.has_waited {
             return Decision::Sleep(after(OUTAGE_RETRY_MS), SleepReason::Outage);
         }
+
         let may_learn_more =
             !observation.is_forbidden && (grids.is_empty() || observation.may_be_incomplete);
         if may_learn_more && self.warm_up_tries < WARM_UP_TRIES {
             self.warm_up_tries = self.warm_up_tries.saturating_add(1);
             return Decision::Sleep(after(WARM_UP_RETRY_MS), SleepReason::WarmingUp);
         }
+
         Decision::Start(if grids.is_empty() {
             StartReason::NoHost
         } else {

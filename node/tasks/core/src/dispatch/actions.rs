@@ -46,6 +46,7 @@ impl Dispatcher<'_> {
         recent: &RecentFailures,
         now: TimeMs,
     ) -> Option<(u32, Action)> {
+        // The rules are in order of priority, and the first one that has an action wins.
         let resumed = self.resume_free_run(record);
         let (part, action) = if self.submission.spec.options.is_group() {
             resumed.or_else(|| self.next_group_action(record, recent, now))?
@@ -62,6 +63,8 @@ impl Dispatcher<'_> {
                 .or_else(|| self.move_to_displace(now))
                 .or_else(|| self.hedge(record, recent, now))?
         };
+
+        // Assume that the caller acts, so that the next call does not return the same action.
         match &action {
             Action::Start(placement) | Action::Replace(placement) => {
                 self.on_started(part, &placement.candidate, Role::Sole, now);
@@ -73,10 +76,9 @@ impl Dispatcher<'_> {
                 self.on_started(part, &Candidate::without_offer(*on), Role::Sole, now)
             }
             Action::Stop(on) => {
-                _ = self
-                    .attempts
-                    .entry((part, *on))
-                    .and_modify(|it| it.role = Role::Stopped)
+                if let Some(attempt) = self.attempts.get_mut(&(part, *on)) {
+                    attempt.role = Role::Stopped;
+                }
             }
             Action::Abandon(on) => _ = self.returning.remove(&(part, *on)),
             Action::Accept | Action::Fail(_) => self.on_part_ended(part),
@@ -88,6 +90,7 @@ impl Dispatcher<'_> {
     fn on_started(&mut self, part: u32, candidate: &Candidate, role: Role, now: TimeMs) {
         let on = candidate.id;
         self.returning.remove(&(part, on));
+
         let is_call = matches!(self.submission.spec.program, Program::Agent(_));
         let can_move = !is_call || self.is_free(candidate);
         let was_granted = self.grant.take() == Some(on);
@@ -99,6 +102,7 @@ impl Dispatcher<'_> {
         } else {
             Slot::Unreserved
         };
+
         let was_moved = self.moving.remove(&part).is_some();
         let attempt = Assignment {
             started: now,
@@ -112,6 +116,7 @@ impl Dispatcher<'_> {
             slot,
         };
         self.attempts.insert((part, on), attempt);
+
         self.scheduler.on_started(on);
         let peak = self.peaks.entry(on).or_default();
         *peak = self.scheduler.placed(on).max(*peak);
@@ -183,6 +188,7 @@ impl Dispatcher<'_> {
         if self.attempts.len() >= active_max {
             return None;
         }
+
         let backlog = record
             .waiting()
             .len()
@@ -232,16 +238,20 @@ impl Dispatcher<'_> {
         {
             return false;
         }
+
+        // Parts that are already leaving the host shorten its queue.
         let leaving = self
             .moving
             .keys()
             .filter(|part| self.attempts.contains_key(&(**part, from)))
             .count();
         let is_behind_others = self.scheduler.excess(from) as usize > leaving;
+
         // A host that is still building the environment looks idle, so a part may have been moved
         // there in vain.
         let may_move = !attempt.was_moved || !self.scheduler.has_delivered(from);
         let is_held_up = may_move && waited_ms >= SETUP_WAIT_MS && self.scheduler.has_delivered(to);
+
         let is_faster = (is_behind_others || is_held_up)
             && self
                 .scheduler
@@ -267,6 +277,7 @@ impl Dispatcher<'_> {
         {
             return None;
         }
+
         let mut stragglers = self.attempts.iter().filter(|((part, _), attempt)| {
             self.scheduler.is_straggler(now.since_ms(attempt.started))
                 && !attempt.is_frozen()
@@ -277,6 +288,7 @@ impl Dispatcher<'_> {
                 && self.has_single_attempt(*part)
                 && record.waiting().contains(part)
         });
+
         let is_idle = |on| self.scheduler.placed(on) == 0 && !self.would_displace(on);
         stragglers.find_map(|((part, _), _)| {
             Some((
@@ -338,6 +350,8 @@ impl Dispatcher<'_> {
         if self.probation.is_broken(on) {
             return false;
         }
+
+        // Only the most credible reviewers may rerun a part whose result is in doubt.
         if self.doubted.contains_key(&part) {
             let best = self
                 .reviewers(part)
@@ -346,6 +360,7 @@ impl Dispatcher<'_> {
             return self.probation.can_review(part, on)
                 && best == Some(self.probation.credibility(on));
         }
+
         let placed = self.scheduler.placed(on).saturating_add(self.arriving(on));
         let is_alone = || !self.is_survey_partial() && self.is_last_host(part, on);
         !self.has_probation() || self.probation.admits(part, on, placed) || is_alone()

@@ -23,6 +23,8 @@ impl Dispatcher<'_> {
         if self.attempt_count(part) > 0 || self.hosts_for(part).next().is_some() {
             return None;
         }
+
+        // For a pinned part, report what its own host answered.
         if let Some(pin) = self.submission.pins.get(part as usize) {
             let refusal = coverage
                 .refusals
@@ -40,6 +42,7 @@ impl Dispatcher<'_> {
                     .unwrap_or_else(|| Failure::absent("its host made no offer")),
             );
         }
+
         let slots: u32 = self
             .scheduler
             .candidates()
@@ -52,6 +55,7 @@ impl Dispatcher<'_> {
             .as_ref()
             .map(|obstacle| format!(" ({obstacle})"))
             .unwrap_or_default();
+
         let code = if coverage.has_absent_host {
             FailureCode::Unavailable
         } else {
@@ -95,6 +99,7 @@ impl Dispatcher<'_> {
         if self.is_yielding {
             return None;
         }
+
         // A host gets a second survey in any case, so that one lost message does not leave it out.
         let is_patient = self.is_first_survey || self.awaits_absent_hosts(record);
         self.unplaced(record).find_map(|part| {

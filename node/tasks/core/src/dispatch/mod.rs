@@ -208,6 +208,7 @@ impl<'a> Dispatcher<'a> {
             candidate.queued = candidate.queued.saturating_sub(ended);
             self.peaks.insert(candidate.id, placed);
         }
+
         self.scheduler.set_candidates(candidates);
         self.awaits_owner |= coverage
             .obstacle

@@ -50,11 +50,14 @@ impl Dispatcher<'_> {
         self.busy_since = None;
         self.stalls.on_result(on);
         self.moving.remove(&part);
+
+        // A failure may be the host's fault. It stays in doubt while another run can still decide.
         let may_be_fault_of_host = self.may_be_fault_of_host(exit);
         if may_be_fault_of_host && self.awaits_older_run(part, now) {
             self.doubted.entry(part).or_insert((on, now));
             return Verdict::Doubted;
         }
+
         if may_be_fault_of_host && self.has_probation() {
             self.probation
                 .on_failure(part, on, if run_ms == 0 { total_ms } else { run_ms });
@@ -72,6 +75,7 @@ impl Dispatcher<'_> {
         } else {
             self.probation.on_success(part, on);
             self.retries.report_result(part, on, recent, now);
+
             // A stranger can put any run time in its receipt, so it is judged by the time that this
             // node has observed.
             let is_trusted = self.kind.trusts_reports() || on.host == self.submission.requester;
@@ -83,6 +87,7 @@ impl Dispatcher<'_> {
             self.scheduler.on_result(on, believed_ms, total_ms);
             self.scheduler.on_reported(on, run_ms.min(total_ms));
         }
+
         self.on_part_ended(part);
         Verdict::Final
     }
@@ -94,6 +99,7 @@ impl Dispatcher<'_> {
         let is_believed = on.host == self.submission.requester || on.agent.is_some();
         let is_trusted = is_believed || self.kind.trusts_reports();
         let has_other_parts = self.submission.spec.parts.len() > 1;
+
         let penalty = match code {
             FailureCode::Invalid | FailureCode::Blocked if is_believed => Penalty::BadInput,
             FailureCode::Declined | FailureCode::Exited if is_trusted && has_other_parts => {
@@ -106,6 +112,8 @@ impl Dispatcher<'_> {
             code if code.retry() == Retry::Later => Penalty::Transient,
             _ => Penalty::Failed,
         };
+
+        // An untrusted host could hold up a part for ever with temporary refusals.
         if penalty == Penalty::Transient && !is_trusted && self.stalls.on_refused(on, now) {
             return Penalty::Declined;
         }
@@ -128,11 +136,13 @@ impl Dispatcher<'_> {
         now: TimeMs,
     ) -> Result<(), Failure> {
         self.moving.remove(&part);
+
         self.awaits_owner |= failure.code == FailureCode::Displaced;
         if matches!(failure.code, FailureCode::Draining | FailureCode::Preempted) {
             self.awaits_owner = true;
             self.avoidance.on_refused(part, on, failure.code, now);
         }
+
         if penalty == Penalty::Transient {
             // A host that has stopped one part still takes the others.
             let is_stop = matches!(
@@ -145,6 +155,7 @@ impl Dispatcher<'_> {
         } else {
             self.progressed = now;
         }
+
         // To its class, a single task is one part.
         let is_declined = penalty == Penalty::Declined && self.probation.is_shared();
         if is_declined
@@ -152,6 +163,7 @@ impl Dispatcher<'_> {
         {
             self.probation.on_failure(part, on, total_ms);
         }
+
         if self.attempt_count(part) > 0 {
             // The part's other run decides its outcome, so this one only rules out its own
             // candidate.
@@ -163,9 +175,11 @@ impl Dispatcher<'_> {
             drop(self.retries.on_failure(part, on, penalty, failure));
             return Ok(());
         }
+
         self.retries
             .on_failure(part, on, penalty, failure)
             .inspect_err(|_| self.on_part_ended(part))?;
+
         // The task may now wait for an absent host, which must not keep the others under suspicion.
         if is_declined && self.usable(part).next().is_none() {
             self.probation.on_bad_input(part);

@@ -50,6 +50,8 @@ impl Dispatcher<'_> {
         let (Some(coverage), Some(part)) = (&self.coverage, record.waiting().first()) else {
             return Progress::Working;
         };
+
+        // A lasting attempt counts as progress, so the task is not stuck.
         if self
             .attempts
             .values()
@@ -59,6 +61,7 @@ impl Dispatcher<'_> {
             self.busy_since = None;
             return self.progress_of_attempts();
         }
+
         if self.submission.spec.options.is_group() {
             // Its parts fail one by one, so the task as a whole is never stuck.
             let is_waiting = self.attempts.is_empty() && now.since_ms(self.progressed) > QUIET_MS;
@@ -68,6 +71,8 @@ impl Dispatcher<'_> {
                 .filter(|_| is_waiting)
                 .map_or(Progress::Working, Progress::Waiting);
         }
+
+        // The task waits for the hosts of runs that it had placed earlier.
         let has_candidates = !self.scheduler.candidates().is_empty();
         if self.usable(*part).next().is_some()
             && !self.returning.is_empty()
@@ -76,6 +81,8 @@ impl Dispatcher<'_> {
             self.progressed = now;
             return Progress::Silent(self.returning.iter().map(|(_, on)| on.host).collect());
         }
+
+        // No attempt has lasted. Decide whether a host may still appear.
         let spec = &self.submission.spec;
         let is_patient = spec.awaits_agent()
             || self.kind.is_membership_closed() && (spec.is_patient() || self.awaits_owner);
@@ -85,6 +92,7 @@ impl Dispatcher<'_> {
         } else {
             coverage.is_forbidden
         };
+
         let obstacle = coverage
             .obstacle
             .as_ref()
@@ -98,6 +106,7 @@ impl Dispatcher<'_> {
             (Some(failure), _) | (None, Some(failure)) => failure.clone(),
             (None, None) => Failure::unavailable("no node that the task may use can run it"),
         };
+
         let waited_ms = now.since_ms(self.progressed);
         let gives_up = is_hopeless && !awaits_host || !is_patient && waited_ms > PATIENCE_MS;
         if gives_up && self.attempts.is_empty() {
@@ -158,6 +167,7 @@ impl Dispatcher<'_> {
         {
             return Progress::Compiling;
         }
+
         let hosts = |is_selected: fn(Phase) -> bool| -> BTreeSet<_> {
             self.attempts
                 .iter()

@@ -25,6 +25,7 @@ impl Dispatcher<'_> {
                     .all(|(_, other)| other.phase == Phase::Silent && !other.is_frozen())
                 && !self.moving.contains_key(part)
         });
+
         silent.take(LOOKAHEAD).find_map(|(&(part, _), _)| {
             if self.doubted.contains_key(&part) {
                 if self.awaits_older_run(part, now) {
@@ -34,6 +35,7 @@ impl Dispatcher<'_> {
                     return Some((part, Action::Accept));
                 }
             }
+
             // A host that is full of other members' parts still gives this task its share.
             let is_unused = |on| self.scheduler.placed(on) == 0 && self.arriving(on) == 0;
             let is_wanted = |on| {
@@ -49,26 +51,17 @@ impl Dispatcher<'_> {
 
     /// Of two runs of a part whose hosts both answer, ends the one that has run for less time.
     pub(super) fn stop_younger_run(&self) -> Option<(u32, Action)> {
-        let is_rival = |it: &Assignment| {
-            it.role == Role::Sole && matches!(it.phase, Phase::Queued | Phase::Running)
-        };
-        let rivals = || {
-            self.attempts
-                .iter()
-                .filter(|(_, attempt)| is_rival(attempt))
-        };
-        let (first, second) = rivals()
-            .zip(rivals().skip(1))
+        // The attempts are sorted by part, so two rivals for one part are neighbours.
+        let rivals = self
+            .attempts
+            .iter()
+            .filter(|(_, attempt)| is_rival(attempt));
+        let (first, second) = rivals
+            .clone()
+            .zip(rivals.skip(1))
             .find(|(((part, _), _), ((next, _), _))| part == next)?;
-        // If neither has started, the one that was ordered first keeps its place in the queue.
-        let progress = |it: &Assignment| {
-            (
-                it.phase == Phase::Running,
-                it.running_ms,
-                std::cmp::Reverse(it.started),
-            )
-        };
-        let (&(part, on), _) = if progress(first.1) < progress(second.1) {
+
+        let (&(part, on), _) = if seniority(first.1) < seniority(second.1) {
             first
         } else {
             second
@@ -79,20 +72,11 @@ impl Dispatcher<'_> {
     /// Returns whether the failure of a second run must not end the part yet. The second host may
     /// simply lack something, so the first run gets as much time again as it has run.
     pub(super) fn awaits_older_run(&self, part: u32, now: TimeMs) -> bool {
-        let is_awaited = |attempt: &Assignment| match attempt.phase {
-            Phase::Silent => now.since_ms(attempt.phase_since) < attempt.running_ms,
-            Phase::Sent | Phase::Queued => false,
-            Phase::Running
-            | Phase::Ready
-            | Phase::Unanswered
-            | Phase::Collecting
-            | Phase::Verifying => true,
-        };
         // A WASI program fails in the same way on every host.
         !matches!(self.submission.spec.program, Program::Wasm(_))
             && self
                 .attempts_of(part)
-                .any(|(_, attempt)| attempt.role == Role::Sole && is_awaited(attempt))
+                .any(|(_, attempt)| attempt.role == Role::Sole && may_still_deliver(attempt, now))
     }
 
     /// Returns the number of a part's attempts whose hosts are not silent.
@@ -100,5 +84,33 @@ impl Dispatcher<'_> {
         self.attempts_of(part)
             .filter(|(_, attempt)| attempt.phase != Phase::Silent)
             .count()
+    }
+}
+
+/// Returns whether a run competes with its part's other run. A hedge is meant to run beside it.
+fn is_rival(attempt: &Assignment) -> bool {
+    attempt.role == Role::Sole && matches!(attempt.phase, Phase::Queued | Phase::Running)
+}
+
+/// Orders runs by their progress. If neither has started, the one that was ordered first keeps its
+/// place in the queue.
+fn seniority(attempt: &Assignment) -> impl Ord {
+    (
+        attempt.phase == Phase::Running,
+        attempt.running_ms,
+        std::cmp::Reverse(attempt.started),
+    )
+}
+
+/// Returns whether a run has started, and has not been silent for longer than it has run.
+fn may_still_deliver(attempt: &Assignment, now: TimeMs) -> bool {
+    match attempt.phase {
+        Phase::Silent => now.since_ms(attempt.phase_since) < attempt.running_ms,
+        Phase::Sent | Phase::Queued => false,
+        Phase::Running
+        | Phase::Ready
+        | Phase::Unanswered
+        | Phase::Collecting
+        | Phase::Verifying => true,
     }
 }

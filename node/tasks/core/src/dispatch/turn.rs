@@ -63,6 +63,7 @@ impl Dispatcher<'_> {
             matches!(attempt.phase, Phase::Running | Phase::Ready)
                 && !(may_hedge && self.scheduler.is_straggler(now.since_ms(attempt.started)))
         });
+
         // Quotes expire, so a task that may have to pay keeps them fresh.
         let is_free = self
             .scheduler
@@ -73,6 +74,7 @@ impl Dispatcher<'_> {
             .coverage
             .as_ref()
             .is_some_and(|coverage| coverage.freeze.is_some());
+
         let is_skipped =
             is_running && is_free && !awaits_thaw && self.unplaced(record).next().is_none();
         if let Some(coverage) = self.coverage.as_mut().filter(|_| is_skipped) {

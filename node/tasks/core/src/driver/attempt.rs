@@ -165,6 +165,7 @@ impl<E: Effects> Driver<'_, E> {
         attempts.any(|attempt| attempt.phase().has_started())
     }
 
+    /// Takes an attempt's loaded inputs. A paid attempt then waits for its price limit.
     pub(super) fn on_prepared(&mut self, id: AttemptId, inputs: Result<E::Inputs, AttemptError>) {
         let Some(attempt) = self.attempts.get_mut(&id) else {
             return;
@@ -351,6 +352,7 @@ impl<E: Effects> Driver<'_, E> {
         self.effects.note(id.0, Stage::Placed, detail);
     }
 
+    /// Gives the order to the host's link. [`Self::follow`] handles each later report.
     fn order(&mut self, id: AttemptId) {
         let plan = self.plan(id);
         let should_start_at_once = !self.is_group() && self.dispatcher.has_slot_for_each_part(id.1);
@@ -360,6 +362,7 @@ impl<E: Effects> Driver<'_, E> {
         let Some(inputs) = &mut attempt.inputs else {
             return;
         };
+
         let ordered_at = attempt.spec.followed_since(self.submission);
         let age_ms = ordered_at
             .filter(|_| Safeguard::FollowAfterRestart.is_on())
@@ -391,6 +394,7 @@ impl<E: Effects> Driver<'_, E> {
         ))
     }
 
+    /// Notes a run's phase, and records when a part of a gang has started.
     fn observe(&mut self, id: AttemptId, view: &View<Arc<Delivery<E::Source>>>) {
         let now = self.effects.now();
         let Some(attempt) = self.attempts.get_mut(&id) else {

@@ -44,6 +44,7 @@ impl<E: Effects> Driver<'_, E> {
         let Some(attempt) = self.attempts.get_mut(&id) else {
             return;
         };
+
         let copying = &mut attempt.copying;
         let is_ready = match copying.step {
             Step::Ready => true,
@@ -52,6 +53,7 @@ impl<E: Effects> Driver<'_, E> {
         };
         let is_new =
             attempt.spec.work.checkpoint_policy().is_some() && copying.offered != copying.copied;
+
         if let Some(inputs) = attempt.inputs.as_ref().filter(|_| is_ready && is_new) {
             copying.step = Step::InProgress {
                 version: copying.offered,
@@ -94,12 +96,14 @@ impl<E: Effects> Driver<'_, E> {
         let Some(attempt) = self.attempts.get_mut(&id) else {
             return;
         };
+
         let is_silent = matches!(attempt.phase(), Phase::Unanswered | Phase::Silent);
         let copying = &mut attempt.copying;
         copying.failures = match &copied {
             Ok(_) => 0,
             Err(_) => copying.failures.saturating_add(1),
         };
+
         if let Err(obstacle) = &copied
             && copying.failures > QUIET_FAILURES_MAX
             && !is_silent

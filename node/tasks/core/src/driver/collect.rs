@@ -58,6 +58,7 @@ impl<E: Effects> Driver<'_, E> {
         attempts.find_map(|attempt| attempt.obstacle.as_ref().map(|(obstacle, _)| obstacle))
     }
 
+    /// Checks the report of a run that has ended, and starts to collect its output.
     pub(super) fn on_delivery(&mut self, id: AttemptId, delivery: Arc<Delivery<E::Source>>) {
         let Some(attempt) = self.attempts.get(&id) else {
             return;
@@ -105,6 +106,8 @@ impl<E: Effects> Driver<'_, E> {
         }
     }
 
+    /// Continues after this node has run the job itself. An error means that it could not, or
+    /// that the receipt is false.
     pub(super) fn on_verified(
         &mut self,
         id: AttemptId,
@@ -130,6 +133,7 @@ impl<E: Effects> Driver<'_, E> {
         }
     }
 
+    /// Accepts a downloaded output if it matches the receipt.
     pub(super) fn on_fetched(
         &mut self,
         id: AttemptId,
@@ -273,6 +277,8 @@ impl<E: Effects> Driver<'_, E> {
         let Some(tab) = self.prepaid_tab(id) else {
             return;
         };
+
+        // The payment has begun. It has succeeded once its tab is gone.
         if self.is_charged(id) {
             if let Some(failure) = self.payments.failure_of(&tab) {
                 self.end_attempt(id, Err(AttemptError::Funding(failure.clone())));
@@ -344,20 +350,22 @@ impl<E: Effects> Driver<'_, E> {
 
     /// Notes the end of a run once, and starts its verification if it is sampled.
     fn start_verification(&mut self, id: AttemptId) -> Result<(), Failure> {
-        let is_new =
-            |attempt: &&Attempt<E>| matches!(attempt.verification, Verification::Undecided);
-        let Some(attempt) = self.attempts.get(&id).filter(is_new) else {
+        let attempt = self.attempts.get(&id);
+        let Some(attempt) = attempt.filter(|it| matches!(it.verification, Verification::Undecided))
+        else {
             return Ok(());
         };
         let Some(delivery) = attempt.delivery.clone() else {
             return Ok(());
         };
+
         let (report, energy_mj) = self.measure(&attempt.spec, &delivery);
         let is_job = matches!(attempt.spec.work, Work::Job(_));
         self.on_started(id);
         self.set_energy(id, energy_mj);
         self.note_run(id, &delivery, &report);
 
+        // Only a WASI job is deterministic, so only that can be verified.
         let receipt = delivery.receipt().filter(|_| is_job);
         let is_sampled = receipt.is_some() && self.effects.is_sampled(&delivery.report)?;
         let Some(attempt) = self.attempts.get_mut(&id) else {
@@ -409,6 +417,7 @@ impl<E: Effects> Driver<'_, E> {
         if !spec.target.candidate.is_local {
             run.agent = Some(report.agent);
         }
+
         let charge = self.charge(id, Some(&run));
         if let Some(charge) = &charge {
             run.cost_uftns = charge.expected.total;
@@ -436,6 +445,7 @@ impl<E: Effects> Driver<'_, E> {
         let attempt = self.attempts.get(&id)?;
         let terms = attempt.reservation?.terms;
         let receipt: TaskReceipt = attempt.delivery.as_ref()?.receipt()?;
+
         let price = receipt.report.price;
         let without_charges = Price {
             base: price,
@@ -443,6 +453,7 @@ impl<E: Effects> Driver<'_, E> {
             ..Price::default()
         };
         let footprint = run.and_then(|run| run.footprint);
+
         Some(Charge {
             part: id.0,
             attempt: attempt.spec.id.attempt,
@@ -522,6 +533,7 @@ impl<E: Effects> Driver<'_, E> {
         };
         // The first receipt may have been verified or paid.
         let first = attempt.delivery.as_ref().filter(|_| !spec.is_free);
+
         let checks = [
             (
                 "task",

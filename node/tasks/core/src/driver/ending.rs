@@ -37,8 +37,11 @@ impl<E: Effects> Driver<'_, E> {
             return;
         }
         self.state = State::Ending(cause);
+
         // In a grace period, a job could still use the right that was withdrawn.
         let has_grace = self.submission.is_native() && self.effects.record().revocation().is_none();
+
+        // Release the runs that are on record but have no attempt, unless they get a grace period.
         let waiting = self.effects.record().waiting().clone();
         for part in waiting {
             for run in self.unfollowed_runs(part) {
@@ -48,6 +51,7 @@ impl<E: Effects> Driver<'_, E> {
                 }
             }
         }
+
         if has_grace {
             for id in self.attempts_in(|_| true) {
                 self.wish(id, Wish::Stop);
@@ -109,6 +113,7 @@ impl<E: Effects> Driver<'_, E> {
             Cause::TimedOut(_) if self.effects.record().parts_left() == 0 => None,
             Cause::TimedOut(failure) | Cause::Failed(failure) => Some(failure),
         };
+
         match failure {
             Some(_) => (TaskState::Failed, failure),
             None => (TaskState::Done, None),
@@ -132,6 +137,7 @@ impl<E: Effects> Driver<'_, E> {
         if record.is_cancelling() {
             return Some(Cause::Cancelled);
         }
+
         // The other ranks would wait for the failed one for ever.
         if self.submission.spec.program.connectivity().ranks.is_some()
             && !record.is_gathering()
@@ -139,9 +145,11 @@ impl<E: Effects> Driver<'_, E> {
         {
             return Some(Cause::Failed(failure));
         }
+
         if record.waiting().is_empty() && !self.attempts.keys().any(|id| self.is_verifying(*id)) {
             return Some(Cause::Complete);
         }
+
         record
             .check_timeout(self.submission, self.effects.system_time())
             .err()
@@ -169,12 +177,14 @@ pub fn losses_in_restart(submission: &Submission, record: &TaskRecord) -> Losses
     if record.ended().is_some() {
         return losses;
     }
+
     // The job for which an agent made a call did not survive. Neither did the knowledge of which
     // parts have started.
     let options = &submission.spec.options;
     if !options.callers.is_empty() || options.at_most_once {
         losses.events.push(Event::Cancelling);
     }
+
     // The node's own runs ended with its process. A gang without a start time gives up all runs,
     // and gathers again.
     let is_gathering = record.is_gathering();
@@ -190,6 +200,7 @@ pub fn losses_in_restart(submission: &Submission, record: &TaskRecord) -> Losses
             losses.events.push(Event::PartFailed { part, failure });
             continue;
         }
+
         if record.has_room_for(Stage::Retried) {
             let detail = "the attempt was lost, because this node restarted".to_owned();
             losses.events.push(Event::Note {

@@ -127,6 +127,7 @@ impl<E: Effects> Driver<'_, E> {
             }
             AttemptError::Call(error) => error.into(),
         };
+
         let may_repeat =
             self.dispatcher
                 .may_order_again(&self.effects.record(), failure.code, has_run);
@@ -140,6 +141,7 @@ impl<E: Effects> Driver<'_, E> {
         } else {
             Err(failure)
         };
+
         if let Err(failure) = outcome {
             self.fail(part, failure);
         }

@@ -25,6 +25,16 @@
 //! Ending --(no attempt is left, and the results are on disk)--> Ended --(paid up)--> settled
 //! ```
 //! After each input, call [`Driver::act`] and [`Driver::advance`].
+//!
+//! # Where to read on
+//! A part passes through the files in this order:
+//! 1. This file turns the dispatcher's choice into an attempt.
+//! 2. `budget.rs` reserves a price limit, if the run is paid.
+//! 3. `attempt.rs` sends the order, and follows the run.
+//! 4. `collect.rs` checks the delivery, verifies it if it is sampled, and stores the output.
+//! 5. `outcomes.rs` accepts the result, or has the part tried again.
+//! 6. `syncs.rs` makes the result durable, so that its host may delete it.
+//! 7. `payments.rs` pays the tabs, and `ending.rs` ends the task.
 
 mod attempt;
 mod budget;
@@ -307,6 +317,7 @@ impl<'a, E: Effects> Driver<'a, E> {
         }
     }
 
+    /// Carries out one decision of the dispatcher. An error ends the whole task.
     fn carry_out(&mut self, part: u32, action: Action) -> Result<(), Failure> {
         match action {
             Action::Start(placement) => self.place(part, placement, "")?,
@@ -344,6 +355,7 @@ impl<'a, E: Effects> Driver<'a, E> {
         Ok(())
     }
 
+    /// Starts an attempt on the chosen candidate. `why` is the start of its timeline entry.
     fn place(&mut self, part: u32, placement: Placement, why: &str) -> Result<(), Failure> {
         let target = self
             .targets
@@ -370,6 +382,7 @@ impl<'a, E: Effects> Driver<'a, E> {
         self.effects.log(Event::Abandoned { part, on });
     }
 
+    /// Follows a run that was ordered before a restart.
     fn resume(&mut self, part: u32, target: &Target) -> Result<(), Failure> {
         self.start_attempt(
             part,
@@ -381,6 +394,7 @@ impl<'a, E: Effects> Driver<'a, E> {
         )
     }
 
+    /// Records a placement, and starts to load the inputs. [`Self::on_prepared`] continues.
     fn start_attempt(&mut self, part: u32, target: &Target, detail: String) -> Result<(), Failure> {
         let Target {
             candidate,
@@ -393,6 +407,7 @@ impl<'a, E: Effects> Driver<'a, E> {
         let work = self.work(part, target);
         let work =
             work.ok_or_else(|| Failure::internal(format!("cannot order part {part} {detail}")))?;
+
         let mut id = self.effects.record().run_id(part, on, work.hash());
         let is_free = self.dispatcher.is_free(&candidate);
         let is_repeating = self.dispatcher.retries().is_repeating(part, on);
@@ -401,6 +416,8 @@ impl<'a, E: Effects> Driver<'a, E> {
             // Each run needs a new id, but the record does not count runs that are not logged.
             id.attempt = self.effects.system_time().0 as u32;
         }
+
+        // If the record has this run, the attempt follows it instead of starting a new one.
         let ordered_at = self
             .effects
             .record()
@@ -423,6 +440,7 @@ impl<'a, E: Effects> Driver<'a, E> {
             ),
             None => detail,
         };
+
         let free = is_free.then_some(FreeOrder {
             agent,
             name,
@@ -436,6 +454,8 @@ impl<'a, E: Effects> Driver<'a, E> {
             free,
             detail,
         };
+
+        // Record the placement before the order is prepared, so that a restart finds the run.
         let mut unlogged = None;
         if is_logged_late {
             unlogged = Some(placed);
@@ -456,6 +476,7 @@ impl<'a, E: Effects> Driver<'a, E> {
         self.effects.prepare(&spec);
         self.attempts
             .insert((part, on), Attempt::new(spec, unlogged));
+
         // A run that is followed again after a restart may be frozen, and must not look thawed
         // until the next tick.
         self.dispatcher.on_freeze(

@@ -20,11 +20,13 @@ impl<E: Effects> Driver<'_, E> {
         }
     }
 
+    /// Removes an attempt that has ended, and decides whether its part is done, retried or failed.
     fn on_outcome(&mut self, id: AttemptId, outcome: Outcome<E>) {
         let (part, on) = id;
         let Some(mut attempt) = self.attempts.remove(&id) else {
             return;
         };
+
         let now = self.effects.now();
         let total_ms = self.dispatcher.on_attempt_ended(part, on, now);
         let is_open = self.is_open(part);
@@ -32,6 +34,7 @@ impl<E: Effects> Driver<'_, E> {
             self.effects.count_lost(on.host, attempt.energy(now));
         }
 
+        // Nothing is retried once the part has ended, or the task is ending.
         if !is_open || !self.is_working() {
             return match outcome {
                 Ok(obtained) if is_open => self.finish(part, obtained),
@@ -70,6 +73,7 @@ impl<E: Effects> Driver<'_, E> {
                 self.on_failed(id, error, total_ms, has_run)
             }
         };
+
         if !keeps_id && attempt.unlogged.is_none() && self.is_open(part) {
             self.effects.log(Event::Abandoned { part, on });
         }
@@ -78,6 +82,7 @@ impl<E: Effects> Driver<'_, E> {
         }
     }
 
+    /// Gives a part its result, unless the dispatcher wants a second run to confirm a failure.
     fn on_obtained(
         &mut self,
         id: AttemptId,
@@ -91,6 +96,7 @@ impl<E: Effects> Driver<'_, E> {
             .run
             .map_or((0, 0), |run| (run.fuel, run.wall_us));
         self.fuel_seen = self.fuel_seen.max(fuel);
+
         let times_ms = (wall_us / 1_000, total_ms);
         let now = self.effects.now();
         let verdict = self.dispatcher.on_result(
@@ -100,6 +106,7 @@ impl<E: Effects> Driver<'_, E> {
             &mut self.effects.recent_failures(),
             now,
         );
+
         if let Some(fingerprint) = fingerprint
             && verdict == Verdict::Final
             && self.logged_fingerprints.insert((on.host, fingerprint))
@@ -134,6 +141,8 @@ impl<E: Effects> Driver<'_, E> {
             self.on_group_failure(id, error, has_run);
             return Ok(());
         }
+
+        // Decide what the failure costs the host.
         let (part, on) = id;
         let now = self.effects.now();
         let has_not_started = error.has_not_started();
@@ -159,6 +168,8 @@ impl<E: Effects> Driver<'_, E> {
                 (self.dispatcher.penalty(on, failure.code, now), failure)
             }
         };
+
+        // Put the retry on the timeline, unless it only repeats the last refusal.
         let is_repeated =
             penalty == Penalty::Transient && self.dispatcher.retries().last() == Some(&failure);
         match self.submission.spec.options.at_most_once {
@@ -167,6 +178,7 @@ impl<E: Effects> Driver<'_, E> {
             false if is_repeated && !has_run || penalty == Penalty::BadInput => {}
             false => self.effects.note(part, Stage::Retried, failure.to_string()),
         }
+
         if let Err(failure) = self
             .dispatcher
             .on_failure(id, (penalty, failure), total_ms, now)

@@ -186,6 +186,7 @@ impl<E: Effects> Driver<'_, E> {
         is_owing || paid_at.is_some_and(|at| self.effects.now().since_ms(*at) < CREDIT_RETURN_MS)
     }
 
+    /// Checks the host's sum of a tab's receipts, and pays it.
     pub(super) fn on_summed(&mut self, tab: TabId, sum: Result<Box<TaskReceipt>, Failure>) {
         let Some(Step::Summing(receipts)) = self.payments.tabs.get(&tab).map(|it| &it.step) else {
             return;
@@ -194,9 +195,11 @@ impl<E: Effects> Driver<'_, E> {
         let checked = sum.and_then(|sum| {
             let is_right =
                 Some(sum.report) == sum_reports(&reports) && self.effects.is_signed(&sum);
-            is_right
-                .then_some(*sum)
-                .ok_or_else(|| Failure::failed("the host has signed a wrong sum"))
+            if is_right {
+                Ok(*sum)
+            } else {
+                Err(Failure::failed("the host has signed a wrong sum"))
+            }
         });
 
         // A host that has gone is still paid, for one receipt at a time.
@@ -242,6 +245,7 @@ impl<E: Effects> Driver<'_, E> {
         }
     }
 
+    /// Returns whether to pay a tab now: because something waits for that, or it is large or old.
     fn is_due(&self, id: &TabId) -> bool {
         let is_withholding = self.attempts.iter().any(|((_, on), attempt)| {
             on.host == id.host && matches!(attempt.state, State::Withheld { .. })
@@ -260,6 +264,7 @@ impl<E: Effects> Driver<'_, E> {
         })
     }
 
+    /// Pays a tab's only receipt, or first asks its host to sum several.
     fn begin_payment(&mut self, tab: TabId) {
         let now = self.effects.now();
         if let Err(failure) = self.effects.check_may_pay() {
@@ -274,20 +279,15 @@ impl<E: Effects> Driver<'_, E> {
         }
 
         let receipts = self.effects.record().tabs().get(&tab).map(oldest_receipts);
-        match receipts.unwrap_or_default() {
-            receipts
-                if receipts.len() == 1 && receipts.iter().all(|it| self.effects.is_signed(it)) =>
-            {
-                for receipt in receipts {
-                    self.invoice(tab, receipt);
-                }
-            }
-            receipts => {
-                self.payments
-                    .set_step(tab, Step::Summing(receipts.clone()), now);
-                self.effects.sum_receipts(tab, receipts);
-            }
+        let receipts = receipts.unwrap_or_default();
+        if let [receipt] = receipts.as_slice()
+            && self.effects.is_signed(receipt)
+        {
+            return self.invoice(tab, *receipt);
         }
+        self.payments
+            .set_step(tab, Step::Summing(receipts.clone()), now);
+        self.effects.sum_receipts(tab, receipts);
     }
 
     /// Stores what is about to be paid, and starts the payment.
@@ -355,6 +355,7 @@ impl<E: Effects> Driver<'_, E> {
         self.step_payment(tab);
     }
 
+    /// Carries out the next action of a tab's [`Payment`].
     fn step_payment(&mut self, tab: TabId) {
         let now = self.effects.now();
         let stored = self
@@ -412,6 +413,7 @@ impl<E: Effects> Driver<'_, E> {
         self.payments.paid_at.insert(tab.host, self.effects.now());
     }
 
+    /// Tries a payment again after a backoff, or gives it up.
     fn on_payment_failed(&mut self, tab: TabId, failure: Failure) {
         let now = self.effects.now();
         let progress = self.payments.progress(tab, now);

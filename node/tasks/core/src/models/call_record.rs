@@ -109,6 +109,7 @@ impl CallRecord {
         let code = self.failure_code.filter(|_| !self.is_running());
         let failure =
             code.map(|code| Failure::new(code, self.detail.as_deref().unwrap_or(code.meaning())));
+
         let mut bill = Bill {
             cost_uftns: self.cost,
             waived_premium_uftns: self.waived_premium,
@@ -117,6 +118,7 @@ impl CallRecord {
         if let Some(footprint) = self.footprint {
             bill.add_footprint(footprint);
         }
+
         TaskStatus {
             label: self.model.clone(),
             model_call: Some(self.served),

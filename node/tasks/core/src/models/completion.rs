@@ -68,6 +68,7 @@ impl Completion {
                 choice.finish_reason = Some(reason.to_owned())
             });
         }
+
         let delta = payload.delta().and_then(Value::as_str).unwrap_or_default();
         let read_response = |choice: &mut Choice| choice.read_response(payload.response());
         match payload.kind() {
@@ -131,6 +132,7 @@ impl Choice {
         self.reasoning += field(message, "reasoning_content")
             .as_str()
             .unwrap_or(text(message, "reasoning"));
+
         for call in items(message, "tool_calls") {
             let position = field(call, "index")
                 .as_u64()
@@ -144,6 +146,7 @@ impl Choice {
             known.name += text(function, "name");
             known.arguments += text(function, "arguments");
         }
+
         if let Some(reason) = finish_reason {
             self.finish_reason = Some(reason.to_owned());
         }
@@ -159,26 +162,25 @@ impl Choice {
                 .map(|part| text(part, "text"))
                 .collect()
         };
+
         for (known, whole) in [
             (&mut self.text, joined("message")),
             (&mut self.reasoning, joined("reasoning")),
         ] {
             *known += whole.strip_prefix(known.as_str()).unwrap_or(&whole);
         }
-        items(response, "output").for_each(|item| self.read_call(item));
-        let ended = if self.tool_calls.is_empty() {
+        for item in items(response, "output") {
+            self.read_call(item);
+        }
+
+        let reason = if text(response, "status") == "incomplete" {
+            "length"
+        } else if self.tool_calls.is_empty() {
             "stop"
         } else {
             "tool_calls"
         };
-        self.finish_reason = Some(
-            if text(response, "status") == "incomplete" {
-                "length"
-            } else {
-                ended
-            }
-            .to_owned(),
-        );
+        self.finish_reason = Some(reason.to_owned());
     }
 
     fn read_call(&mut self, item: &Value) {

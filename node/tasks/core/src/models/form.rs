@@ -47,11 +47,13 @@ pub fn read_form(content_type: &str, body: &[u8]) -> Result<Vec<u8>, Refusal> {
     let incomplete = || invalid("it does not end with its boundary");
     let delimiter = format!("\r\n--{boundary}");
     let (_, mut rest) = split_once(body, delimiter.trim_start()).ok_or_else(incomplete)?;
+
     let mut fields = Map::new();
     for _ in 0..=PARTS_MAX {
         if rest.starts_with(b"--") {
             return Ok(Value::Object(fields).to_string().into_bytes());
         }
+
         let (part, after) = split_once(rest, &delimiter).ok_or_else(incomplete)?;
         let (name, value) = read_part(part)?;
         match fields.get_mut(&name) {
@@ -77,6 +79,7 @@ pub fn write_form(json: &[u8]) -> Result<Vec<u8>, Refusal> {
             .map_or(std::slice::from_ref(value), Vec::as_slice);
         values.iter().map(move |value| (name, value))
     });
+
     let mut form = Vec::new();
     // The request's check takes a null for a missing field.
     for (count, (name, value)) in parts.filter(|(_, value)| !value.is_null()).enumerate() {
@@ -89,10 +92,12 @@ pub fn write_form(json: &[u8]) -> Result<Vec<u8>, Refusal> {
                 "`{name}` contains the reserved text `{DELIMITER}`"
             )));
         }
+
         form.extend_from_slice(format!("{DELIMITER}\r\n{headers}\r\n\r\n").as_bytes());
         form.extend(content);
         form.extend_from_slice(b"\r\n");
     }
+
     form.extend_from_slice(format!("{DELIMITER}--\r\n").as_bytes());
     Ok(form)
 }
@@ -106,6 +111,7 @@ fn read_part(part: &[u8]) -> Result<(String, Value), Refusal> {
     if name != FILE_FIELD {
         return Ok((name.to_owned(), read_text(content)?.into()));
     }
+
     let filename = parameter(disposition, "filename").unwrap_or_default();
     let extension = filename
         .rsplit_once('.')
@@ -129,6 +135,7 @@ fn write_part(name: &str, value: &Value) -> Result<(String, Vec<u8>), Refusal> {
             .map_or_else(|| value.to_string(), str::to_owned);
         return Ok((disposition, text.into_bytes()));
     }
+
     let FormFile {
         extension,
         media_type,
@@ -137,6 +144,8 @@ fn write_part(name: &str, value: &Value) -> Result<(String, Vec<u8>), Refusal> {
     let content = STANDARD
         .decode(data)
         .map_err(|_| invalid("`file.data` must be Base64"))?;
+
+    // The client chose both values, and they go into a header, so allow only plain words.
     let extension = if is_word(&extension, "") {
         extension.as_str()
     } else {
@@ -147,6 +156,7 @@ fn write_part(name: &str, value: &Value) -> Result<(String, Vec<u8>), Refusal> {
     } else {
         "application/octet-stream"
     };
+
     Ok((
         format!("{disposition}; filename=\"audio.{extension}\"\r\nContent-Type: {media_type}"),
         content,

@@ -143,6 +143,7 @@ impl ModelInfo {
         let excess_tokens = self
             .context_tokens
             .map_or(0, |context| needs.prompt_tokens.saturating_sub(context));
+
         match self.state {
             _ if self
                 .kind
@@ -185,6 +186,7 @@ impl RequestNeeds {
                 ..plain
             };
         }
+
         let Ok(request) = parse_untrusted::<Value>(request) else {
             return plain;
         };
@@ -194,6 +196,7 @@ impl RequestNeeds {
                 .filter_map(|name| request.get(name))
                 .any(|it| has_part(it, types))
         };
+
         Self {
             prompt_tokens: prompt_tokens
                 .checked_div(batch_size(endpoint, &request))

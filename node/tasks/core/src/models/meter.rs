@@ -55,6 +55,7 @@ impl Prompt {
                 is_free: false,
             };
         };
+
         let estimated_tokens = estimate_tokens_of(&request);
         // The estimate misses text in unknown places, and the other measure misses text that looks
         // like Base64.
@@ -146,6 +147,7 @@ impl Meter {
                 }));
             }
         }
+
         if self.head.format == Format::Text {
             // A program reports its count at the end, so this must be too low rather than too high.
             self.raise(Usage {
@@ -163,12 +165,14 @@ impl Meter {
             let body = std::mem::take(&mut self.unparsed);
             self.read_whole(&body);
         }
+
         // The parser is emptied, so that the ceiling does not count the last event twice.
         let parser = std::mem::replace(&mut self.parser, EventParser::new(ANSWER_BYTES_MAX));
-        parser
-            .unterminated()
-            .iter()
-            .for_each(|event| self.read_event(event));
+        for event in parser.unterminated() {
+            self.read_event(&event);
+        }
+
+        // Prefer the count in the answer, then the agent's claim, and only then the estimate.
         let estimate = match self.head.format {
             Format::Events => Usage {
                 prompt_tokens: 0,
@@ -214,9 +218,9 @@ impl Meter {
     fn read_event(&mut self, event: &Event) {
         let payload = Payload::of_event(event);
         self.read(&payload);
-        payload
-            .separate_lines(event)
-            .for_each(|(_, line)| self.read(&line));
+        for (_, line) in payload.separate_lines(event) {
+            self.read(&line);
+        }
     }
 
     fn read_whole(&mut self, body: &[u8]) {
@@ -253,6 +257,7 @@ impl Meter {
             .fold(0, usize::saturating_add);
         self.text_bytes = self.text_bytes.saturating_add(bytes);
         self.events = self.events.saturating_add((bytes > 0).into());
+
         self.prompt_estimate = payload
             .announced_prompt_tokens()
             .unwrap_or(self.prompt_estimate);

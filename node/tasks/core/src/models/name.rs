@@ -71,6 +71,7 @@ pub fn agent_name_of(id: &str) -> Result<AgentName, NameError> {
     if id.is_empty() || id.len() > MODEL_ID_BYTES_MAX || id.contains(char::is_control) {
         return Err(NameError);
     }
+
     id.parse().or_else(|_| {
         let file = id
             .rsplit('/')

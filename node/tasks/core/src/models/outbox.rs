@@ -44,6 +44,7 @@ impl Outbox {
                 .checked_div(count)
                 .unwrap_or(total)
         };
+
         for done in 1..=count {
             let piece =
                 chunk.get(share(chunk.len(), done.saturating_sub(1))..share(chunk.len(), done));
@@ -77,12 +78,15 @@ impl Outbox {
         while let Some((_, tokens)) = self.unpaid.pop_front_if(|(total, _)| *total <= tab.paid()) {
             self.paid_tokens = tokens;
         }
+
+        // A priced answer may run ahead of its payments by a fixed number of tokens.
         let limit = if is_priced {
             self.paid_tokens.saturating_add(CREDIT_TOKENS)
         } else {
             u32::MAX
         }
         .min(tokens_max);
+
         let mut taken = None::<Vec<u8>>;
         let before = self.delivered;
         while taken
@@ -96,6 +100,7 @@ impl Outbox {
             self.delivered = usage;
             taken.get_or_insert_default().extend(piece);
         }
+
         let total = tab.charge(self.delivered.tokens().saturating_sub(before.tokens()), now);
         if is_priced && self.delivered.completion_tokens > before.completion_tokens {
             self.unpaid

@@ -140,6 +140,7 @@ impl Payload {
             value,
             is_delta: false,
         };
+
         let index = field(&self.json, "index").as_u64().unwrap_or(0);
         let streamed = match self.kind() {
             "content_block_start" => Some(block(index, field(&self.json, "content_block"))),
@@ -157,6 +158,7 @@ impl Payload {
             }
             _ => None,
         };
+
         let message = if self.kind() == "message_start" {
             field(&self.json, "message")
         } else {
@@ -297,6 +299,7 @@ fn usage_in(answer: &Value) -> Option<Usage> {
     let count = |pointer| u32::try_from(answer.pointer(pointer)?.as_u64()?).ok();
     let timed =
         || Some(count("/timings/prompt_n")?.saturating_add(count("/timings/cache_n").unwrap_or(0)));
+
     // Only Anthropic's format leaves the cached tokens out of the prompt's.
     let cached = [
         "/usage/cache_read_input_tokens",
@@ -313,6 +316,7 @@ fn usage_in(answer: &Value) -> Option<Usage> {
     let prompt_tokens = count("/usage/prompt_tokens")
         .or_else(input)
         .or_else(timed)?;
+
     let completion = [
         "/usage/completion_tokens",
         "/usage/output_tokens",

@@ -117,6 +117,7 @@ pub fn check_request(endpoint: Endpoint, body: &[u8]) -> Result<(), Refusal> {
     else {
         return Err(invalid(&"found another JSON value"));
     };
+
     let mut seen = BTreeSet::new();
     for (name, value) in &fields {
         if !seen.insert(fold(name)) {
@@ -152,6 +153,7 @@ fn check_field(endpoint: Endpoint, name: &str, value: &Value) -> Result<(), Refu
     {
         return Ok(());
     }
+
     let info = endpoint.info();
     let is_own = info.limit_fields.contains(&name) || (info.takes_prompt && name == "prompt");
     if !is_own
@@ -159,6 +161,7 @@ fn check_field(endpoint: Endpoint, name: &str, value: &Value) -> Result<(), Refu
     {
         return Err(Refusal::of(shorten(name), reason));
     }
+
     let within =
         |refusal: Fault| Refusal::of(format!("{}{}", shorten(name), refusal.path), refusal.reason);
     match folded.as_str() {

@@ -92,6 +92,7 @@ impl Router {
             let has_room = jobs < u64::from(rating.slots).saturating_mul(JOBS_PER_SLOT_MAX);
             (fit <= Fit::Cold && has_room && !recent.is_last_resort(agent, now)).then_some(rating)
         };
+
         let best = candidates
             .iter()
             .copied()
@@ -119,6 +120,7 @@ impl Router {
         let rank =
             |(agent, fit): (AgentId, Fit)| (fit.max(Fit::Cold), recent.is_last_resort(agent, now));
         let best = candidates.iter().copied().map(rank).min();
+
         let mut suitable = Vec::new();
         let mut warm = Vec::new();
         let mut has_room = false;
@@ -136,6 +138,8 @@ impl Router {
                 warm.push(agent);
             }
         }
+
+        // Load the model on another server only when the warm ones are saturated.
         if has_room { warm } else { suitable }
     }
 
@@ -165,6 +169,7 @@ impl Router {
         {
             servers.retain(|(agent, _)| !recent.is_last_resort(*agent, now));
         }
+
         let fastest_us = servers
             .iter()
             .filter_map(|(_, server)| server.token_us)
@@ -173,6 +178,7 @@ impl Router {
         let finish = |server: &Server| server.finish(fastest_us, now);
         let rank = |server: &Server| (finish(server), server.own, server.token_us.is_some());
         let (best, earliest) = servers.iter().min_by_key(|(_, server)| rank(server))?;
+
         let previous = conversation.and_then(|conversation| self.conversations.peek(&conversation));
         let kept = servers.iter().find(|(agent, server)| {
             let is_competitive =
@@ -180,8 +186,11 @@ impl Router {
             Some(agent) == previous && (server.has_free_slot(now) || is_competitive)
         });
         let chosen = kept.map_or(*best, |(agent, _)| *agent);
+
         self.update(chosen, |server| server.own = server.own.saturating_add(1));
-        conversation.map(|conversation| self.conversations.insert(conversation, chosen));
+        if let Some(conversation) = conversation {
+            self.conversations.insert(conversation, chosen);
+        }
         Some(chosen)
     }
 

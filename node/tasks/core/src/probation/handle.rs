@@ -45,10 +45,9 @@ impl ProbationHandle {
     pub(crate) fn leave(&self, sequence: u64) -> usize {
         let mut state = self.state.lock();
         state.probation.on_bad_input(sequence);
-        state
-            .granted
-            .values_mut()
-            .for_each(|tasks| _ = tasks.remove(&sequence));
+        for tasks in state.granted.values_mut() {
+            tasks.remove(&sequence);
+        }
         state.tasks = state.tasks.saturating_sub(1);
         state.tasks
     }

@@ -41,6 +41,8 @@ impl Queue {
             gpus: self.gpus(),
             ..self.room_beside(|_, _| true)
         };
+
+        // Without a free core, only a model can start.
         let has_cores = free.machine.cpus > 0;
         if !has_cores
             && !self
@@ -51,17 +53,22 @@ impl Queue {
             self.line.clear();
             return None;
         }
+
         self.advance(now_ms);
+
+        // The line holds the waiters that only models keep from starting.
         let mut spare = self.room_without_models();
         self.line.retain(|ticket| {
             self.entries
                 .get(ticket)
                 .is_some_and(|it| it.wants_to_run() && spare.fits(it))
         });
+
         let mut line = Vec::<Blocked>::new();
         // One blocked job per person is enough. A backlog that waits for a GPU must not hold every
         // core.
         let mut blocked = BTreeMap::<Person, Blocked>::new();
+
         let priority_min = self.displacing_priority_milli();
         for (ticket, entry) in self.in_order(now_ms) {
             let person = entry.claim.person;
@@ -70,11 +77,13 @@ impl Queue {
             if !is_model && (!has_cores || must_leave_room) {
                 continue;
             }
+
             if entry.stage == Stage::Running {
                 free = self.without_successor(free, &entry);
                 spare = self.without_successor(spare, &entry);
                 continue;
             }
+
             // A model may use what is held for a job that waits for other jobs, because it will
             // give way to that job.
             let ahead = blocked.values().filter(|_| !is_model);
@@ -84,6 +93,9 @@ impl Queue {
                 self.start(ticket, &entry, &room, now_ms);
                 return Some(ticket);
             }
+
+            // The entry cannot start now. It joins the line if the models' room would let it start.
+            // Otherwise, resources are held for it.
             let has_place = line
                 .iter()
                 .any(|waiter| waiter.entry.claim.person == person);
@@ -107,6 +119,7 @@ impl Queue {
                 blocked.insert(person, job);
             }
         }
+
         self.line = line.iter().map(|waiter| waiter.ticket).collect();
         None
     }
@@ -125,6 +138,7 @@ impl Queue {
                 jobs.push((*ticket, *entry));
             }
         }
+
         jobs.sort_by_cached_key(|(ticket, entry)| {
             let place = self
                 .line
@@ -142,6 +156,7 @@ impl Queue {
             let score_ppb = ((self.shares.rank(entry.claim.person) - bonus) * PPB) as i64;
             // A model that has given way must queue behind the waiter, whatever its purpose.
             let is_last = entry.claim.priority.purpose.is_below_default() && place == usize::MAX;
+
             (
                 is_last,
                 entry.precedence,
@@ -162,6 +177,7 @@ impl Queue {
         let entry = self.entries.get_mut(&ticket)?;
         let blocked_at = *entry.blocked_at.get_or_insert(self.starts);
         let entry = *entry;
+
         let is_urgent = entry.precedence != Precedence::Ordinary
             || self.overdue_since_ms(&entry, now_ms).is_some();
         let shortfall = width(free.shortfall(&entry), self.machine);
@@ -171,6 +187,7 @@ impl Queue {
         } else {
             tolerated_rank
         };
+
         // A job without cores may keep its memory for any time, so waiting for that memory would
         // stall the queue.
         let is_blocker = |other: &Entry| other.start < blocked_at || other.stage != Stage::Running;
@@ -216,6 +233,8 @@ impl Queue {
                 card.take(ticket, need, now_ms);
             }
         }
+
+        // A start delays the time at which the person's other jobs become overdue.
         let cost_ms = self.rounds_ms(OVERDUE_COST_ROUNDS * width(entry.claim.needs, self.machine));
         let was_overdue = self.overdue_since_ms(entry, now_ms).is_some();
         for other in self
@@ -229,18 +248,17 @@ impl Queue {
                 other.served_ms = other.served_ms.saturating_add(cost_ms);
             }
         }
+
         if entry.kind == Kind::Job && entry.stage == Stage::Waiting {
             self.age_classes_below(entry);
         }
-        self.set_stage(
-            ticket,
-            if entry.kind == Kind::Model {
-                Stage::Parked
-            } else {
-                Stage::Running
-            },
-            now_ms,
-        );
+
+        let stage = if entry.kind == Kind::Model {
+            Stage::Parked
+        } else {
+            Stage::Running
+        };
+        self.set_stage(ticket, stage, now_ms);
         if let Some(started) = self.entries.get_mut(&ticket) {
             started.start = self.starts;
             started.started_ms = now_ms;

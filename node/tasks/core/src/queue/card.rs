@@ -88,6 +88,7 @@ impl Card {
         } else if now_ms.saturating_sub(self.read_ms) < READING_VALID_MS {
             return;
         }
+
         let GpuMemory {
             total_bytes,
             used_bytes,
@@ -96,6 +97,9 @@ impl Card {
         if now_ms.saturating_sub(self.released_ms) >= LINGER_MS {
             self.lingering_bytes = 0;
         }
+
+        // The driver reports only a total. Attribute a rise to the holders, up to what they have
+        // reserved.
         let reserved_bytes = self.reserved_bytes(|_, _| true);
         let allocated_bytes = self
             .reserved_bytes(|_, holder| now_ms.saturating_sub(holder.since_ms) >= ALLOCATION_MS);
@@ -108,6 +112,7 @@ impl Card {
             .max(allocated_bytes)
             .min(reserved_bytes)
             .min(used_bytes);
+
         // A fall ends the lingering before it lowers the estimate for other programs.
         let rest_bytes = used_bytes.saturating_sub(self.own_bytes);
         self.lingering_bytes = self

@@ -76,6 +76,7 @@ impl FairShare {
             return;
         };
         self.updated_ms = now_ms;
+
         let memory_ms = MEMORY_ROUNDS * self.round_ms as f64;
         let decay = (-(elapsed_ms as f64) / memory_ms).exp();
         let mut served_ms = 0.0;
@@ -84,6 +85,7 @@ impl FairShare {
             usage.lead_ms = usage.lead_ms * decay + used_ms;
             served_ms += used_ms;
         }
+
         // The baseline moves no faster than work is done, so that a brief absence does not cost a
         // person's credit.
         let leads_ms =

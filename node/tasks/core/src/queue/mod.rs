@@ -205,6 +205,7 @@ impl Demand {
     pub fn in_units_of(&self, part: Capacity, host: Capacity) -> u32 {
         let slots = host.slots_for(part);
         let free_slots = host.saturating_sub(self.needs).slots_for(part);
+
         let excess = self.needs.saturating_sub(host);
         let amounts = [
             (u64::from(excess.cpus), u64::from(part.cpus)),
@@ -331,6 +332,8 @@ impl Queue {
             }
             demand.needs = demand.needs.saturating_add(entry.claim.needs);
         }
+
+        // A card counts as a whole if another program or a job's share uses any of it.
         let has_share = |ticket: Ticket| {
             self.entries
                 .get(&ticket)
@@ -343,6 +346,7 @@ impl Queue {
         {
             demand.needs.gpus = demand.needs.gpus.saturating_add(1);
         }
+
         demand
     }
 
@@ -361,6 +365,7 @@ impl Queue {
         let Some(share_bytes) = gpu_share_bytes else {
             return (slots, load);
         };
+
         let shares_in = |room_bytes: fn(&GpuState) -> u64| {
             let shares = self
                 .cards
@@ -368,6 +373,7 @@ impl Queue {
                 .filter_map(|card| room_bytes(&card.state()).checked_div(share_bytes));
             u32::try_from(shares.fold(0, u64::saturating_add)).unwrap_or(u32::MAX)
         };
+
         let free_slots = slots
             .saturating_sub(load)
             .min(shares_in(GpuState::spare_bytes));
@@ -388,6 +394,7 @@ impl Queue {
         self.advance(entry.arrived_ms);
         let ticket = Ticket(self.next_ticket);
         self.next_ticket = self.next_ticket.wrapping_add(1);
+
         // A job must not become overdue before an older one of its kind.
         let alike = self
             .entries
@@ -396,6 +403,7 @@ impl Queue {
         let served_ms = alike
             .map(|other| other.served_ms)
             .fold(entry.served_ms, u64::max);
+
         let is_newcomer = self.is_newcomer(entry.claim.person);
         self.entries.insert(
             ticket,
@@ -425,11 +433,13 @@ impl Queue {
         let Some(entry) = self.entries.get(&ticket).copied() else {
             return;
         };
+
         if entry.stage == Stage::Running && entry.kind == Kind::Job {
             self.shares
                 .on_job_ended(now_ms.saturating_sub(entry.started_ms));
         }
         self.remove(ticket, now_ms);
+
         // A person who lets the host empty itself for a grant, and then does not use it, pays for
         // that time.
         let is_unused_grant = entry.kind == Kind::Reservation && !entry.wants_to_run();
@@ -481,21 +491,22 @@ impl Queue {
     /// Removes a job if too many wait: the one with the lowest priority, of the person that has the
     /// most.
     pub fn evict(&mut self) -> Option<Ticket> {
-        let is_evictable = |it: &Entry| {
+        let waiting = self.entries.iter().filter(|(_, it)| {
             it.stage == Stage::Waiting
                 && it.precedence == Precedence::Ordinary
                 && it.kind == Kind::Job
-        };
-        let waiting = || self.entries.iter().filter(|(_, entry)| is_evictable(entry));
-        if waiting().count() <= self.waiting_max {
+        });
+        if waiting.clone().count() <= self.waiting_max {
             return None;
         }
+
         let mut counts = BTreeMap::<Person, u32>::new();
-        for (_, entry) in waiting() {
+        for (_, entry) in waiting.clone() {
             let count = counts.entry(entry.claim.person).or_default();
             *count = count.saturating_add(1);
         }
-        let (&ticket, _) = waiting().max_by_key(|(ticket, entry)| {
+
+        let (&ticket, _) = waiting.max_by_key(|(ticket, entry)| {
             (
                 counts.get(&entry.claim.person),
                 Reverse(entry.aged_priority()),
@@ -542,6 +553,7 @@ impl Queue {
             .iter()
             .map(|card| card.beside(is_holder))
             .collect();
+
         let mut room = Room {
             machine: self.machine,
             offered: self.offered,
@@ -560,6 +572,7 @@ impl Queue {
         let Some(entry) = self.entries.get_mut(&ticket) else {
             return;
         };
+
         let released = entry.held();
         entry.stage = stage;
         entry.precedence = if stage == Stage::Suspended {
@@ -573,6 +586,7 @@ impl Queue {
             // It has given up its cores, which is all that it owed.
             entry.displacer = None;
         }
+
         self.shares
             .exchange(entry.claim.person, released, entry.held());
         if matches!(stage, Stage::Waiting | Stage::Deferred) {

@@ -20,6 +20,7 @@ impl Queue {
         let Some(model) = self.entries.get(&ticket) else {
             return false;
         };
+
         let free = self.room_beside(|_, _| true);
         let spare = self.room_without_models();
         let lacks_memory = |waiter: &Entry| {
@@ -29,6 +30,7 @@ impl Queue {
                 && (bytes > free.machine.memory_bytes
                     || (shares_offer && bytes > free.offered.memory_bytes))
         };
+
         let held_gpus = self.gpus_of(ticket);
         let lacks_gpu = |waiter: &Entry| {
             let need = waiter.missing_gpus();
@@ -38,6 +40,7 @@ impl Queue {
                     && free.gpus.get(index).is_some_and(|gpu| !gpu.fits(need))
             })
         };
+
         let mut waiters = self
             .line
             .iter()

@@ -70,6 +70,7 @@ impl Queue {
         let Some(reservation) = reservation.filter(|it| it.claim.person == claim.person) else {
             return self.enter(claim, now_ms);
         };
+
         let precedence = match reservation.stage {
             _ if !reservation.claim.needs.contains(claim.needs) => Precedence::Ordinary,
             _ if reservation.claim.gpu_share_bytes < claim.gpu_share_bytes => Precedence::Ordinary,
@@ -77,6 +78,7 @@ impl Queue {
             Stage::Deferred => Precedence::Deferred,
             Stage::Waiting | Stage::Parked | Stage::Suspended => Precedence::Ordinary,
         };
+
         self.remove(reserved, now_ms);
         self.insert(Entry {
             precedence,

@@ -127,6 +127,7 @@ impl TaskRecord {
             Some(_) => format!("`{command}=previous` saves the one before it"),
             None => "there is no earlier one".to_owned(),
         };
+
         Some(format!(
             "{parts} continued from an unconfirmed checkpoint after {}, which may mix the files of \
              two saves; {earlier}. To confirm a save, rename it to the path of --checkpoint, or \

@@ -111,6 +111,7 @@ impl Submission {
             Program::Native(program) => program.is_idempotent.then(|| program.job(part).hash()),
             Program::Agent(_) => None,
         }?;
+
         let Payer::Token(token) = self.submitter.payer() else {
             return Some(job);
         };

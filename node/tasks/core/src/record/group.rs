@@ -98,6 +98,7 @@ impl TaskRecord {
             .values()
             .map(|start| start.clock_bound_us)
             .collect();
+
         Some(GroupStatus {
             all: group.all,
             minimum: group.minimum,

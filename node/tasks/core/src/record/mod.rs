@@ -306,15 +306,6 @@ impl TaskRecord {
     /// Returns the summary for clients. `submission` must be the one that created this record. The
     /// caller adds the [progress](Self::progress).
     pub fn status(&self, submission: &Submission, version: u64) -> TaskStatus {
-        let first_failure = || {
-            Some(
-                self.parts
-                    .get(*self.failed.first()? as usize)?
-                    .result()?
-                    .exit
-                    .code(),
-            )
-        };
         TaskStatus {
             id: self.id,
             label: submission.spec.label.clone(),
@@ -332,11 +323,7 @@ impl TaskRecord {
             progress: TaskProgress::default(),
             group: self.group_status(),
             warnings: self.warnings(),
-            exit_code: (self.state == TaskState::Done).then(|| {
-                first_failure()
-                    .filter(|_| !self.has_met_minimum())
-                    .unwrap_or(0)
-            }),
+            exit_code: self.exit_code(),
             reason: self
                 .failure
                 .as_ref()
@@ -354,6 +341,18 @@ impl TaskRecord {
             is_settled: self.is_settled,
             version,
         }
+    }
+
+    /// Returns the exit code of a task that is done: that of its first failed part, or 0 if it has
+    /// none or is a group that has met its minimum.
+    fn exit_code(&self) -> Option<u8> {
+        if self.state != TaskState::Done {
+            return None;
+        }
+
+        let failed = self.failed.first().filter(|_| !self.has_met_minimum());
+        let result = failed.and_then(|part| self.parts.get(*part as usize)?.result());
+        Some(result.map_or(0, |result| result.exit.code()))
     }
 
     pub const fn max_cost(&self) -> Uftns {
@@ -559,6 +558,7 @@ impl TaskRecord {
                 "the same job has run before".to_owned(),
             ),
         }
+
         if let Some(run) = result.run {
             self.pace.add(at, run.wall_us / 1_000, &result.exit);
             self.keep_winner(at, part, run.host, run.agent);
@@ -566,7 +566,10 @@ impl TaskRecord {
         if result.exit.code() == 0 {
             self.drop_checkpoints(part);
         }
+
         self.set(part, PartState::Done(Box::new(result)));
+
+        // Remember who computed an unverified result, in case that host is later caught lying.
         if let Some(run) = origin.filter(|run| !run.is_verified && run.host != self.requester) {
             self.unverified.insert(part, run.host);
         }
@@ -586,6 +589,7 @@ impl TaskRecord {
         if let Some(group) = &mut self.group {
             group.delivered.retain(|part| !self.waiting.contains(part));
         }
+
         self.state = TaskState::Running;
         self.started = at;
         self.ended = None;
@@ -597,6 +601,7 @@ impl TaskRecord {
         self.failure = None;
         self.max_cost = max_cost.unwrap_or(self.max_cost);
         self.mandate = mandate.or_else(|| self.mandate.take());
+
         self.note(at, None, Stage::Queued, "retry".to_owned());
     }
 
@@ -609,6 +614,7 @@ impl TaskRecord {
             TaskState::Failed | TaskState::Damaged => Stage::Failed,
             TaskState::Cancelled => Stage::Cancelled,
         };
+
         let detail = failure.as_ref().map(Failure::to_string).unwrap_or_default();
         self.timeline.push(TimelineEntry {
             at,
@@ -616,6 +622,7 @@ impl TaskRecord {
             stage,
             detail,
         });
+
         self.state = state;
         self.ended = Some(at);
         self.frozen_since = None;

@@ -150,6 +150,7 @@ impl TaskRecord {
             .find_map(PartState::failure)
             .cloned()
             .or_else(stopped)?;
+
         if let Some(group) = self.group_status() {
             let detail = format!(
                 "{} of {} parts succeeded, but the minimum is {}",
@@ -159,6 +160,7 @@ impl TaskRecord {
             );
             return (!group.is_met()).then(|| Failure::new(first.code, detail));
         }
+
         Some(match self.parts.len() {
             1 => first,
             parts => first.context(format_args!(
@@ -281,6 +283,7 @@ impl TaskRecord {
         {
             history.delivered = Some(at);
         }
+
         let is_winner = |run: &PlacedRun| {
             run.on.host == host && run.on.agent.zip(agent).is_none_or(|(a, b)| a == b)
         };
@@ -360,6 +363,7 @@ impl TaskRecord {
             self.on_continued(part);
             self.give_up_runs(part, |run| run.on == placed.on);
         }
+
         if let Some(PartState::Waiting { runs }) = self.parts.get_mut(part as usize)
             && let Some(history) = self.histories.get_mut(part as usize)
         {
@@ -370,6 +374,7 @@ impl TaskRecord {
             history.latest = Some(Box::new(placed));
             history.placements = history.placements.saturating_add(1);
         }
+
         if !detail.is_empty() {
             self.note(placed.at, Some(part), Stage::Placed, detail);
         }
@@ -449,6 +454,7 @@ impl TaskRecord {
                 _ => {}
             }
         }
+
         for (history, state) in self.histories.iter_mut().zip(&self.parts) {
             history.is_in_end_order = state.has_ended();
             history.placements = 0;
@@ -478,6 +484,8 @@ impl TaskRecord {
         let Some(history) = self.histories.get_mut(part as usize) else {
             return;
         };
+
+        // Keep the counters and indexes in step with the part's state.
         let recount = |count: &mut u32, is_counted: &dyn Fn(&PartResult) -> bool| {
             let weight = |state: &PartState| {
                 u32::from(!state.is_stopped() && state.result().is_some_and(is_counted))
@@ -491,10 +499,12 @@ impl TaskRecord {
         recount(&mut self.bill.local_parts, &|result| {
             result.run.is_some_and(|run| run.host == self.requester)
         });
+
         for (status, change) in [(old.status(), -1), (state.status(), 1)] {
             let count = self.counts.entry(status).or_default();
             *count = count.saturating_add_signed(change);
         }
+
         let is_waiting = state.status() == PartStatus::Queued;
         let has_failed = state.status() == PartStatus::Failed;
         for (index, is_member) in [
@@ -507,6 +517,7 @@ impl TaskRecord {
                 index.remove(&part);
             }
         }
+
         if state.has_ended() && !history.is_in_end_order {
             history.is_in_end_order = true;
             self.end_order.push(part);
@@ -516,6 +527,7 @@ impl TaskRecord {
         {
             group.delivered.insert(part);
         }
+
         self.doubted.remove(&part);
         self.unverified.remove(&part);
         *old = state;

@@ -122,6 +122,7 @@ impl Pace {
             let is_overdue = oldest_ms > self.success_longest_ms.saturating_add(OVERDUE_MS);
             return (!is_overdue).then(|| mean_ms.saturating_sub(youngest_ms));
         }
+
         // Work is measured in milliseconds of a mean part. A running part counts for the share that
         // it has done.
         let work_of = |parts: u64| u128::from(parts).saturating_mul(mean_ms.into());
@@ -132,6 +133,7 @@ impl Pace {
         let done = work_of(self.results).saturating_add(in_progress);
         let left =
             work_of(queued.saturating_add(running_ms.len() as u64)).saturating_sub(in_progress);
+
         let estimate_ms = left
             .saturating_mul(self.busy_ms_until(now, oldest_ms).into())
             .checked_div(done)?;
@@ -171,6 +173,7 @@ impl TaskRecord {
                 ran_ms: run.running_ms.saturating_sub(frozen_ms),
             });
         }
+
         let ran_ms = self.parts.get(part as usize)?.result()?.run?.wall_us / 1_000;
         let delivered = self.histories.get(part as usize)?.delivered?;
         // The program started after its host had set up the sandbox, and ended before its delivery.
@@ -195,6 +198,7 @@ impl TaskRecord {
             let total = parts.entry(status).or_default();
             *total = total.saturating_add(count);
         };
+
         let mut running_ms = Vec::new();
         let mut on_hosts: u32 = 0;
         for (&part, run) in live
@@ -211,6 +215,8 @@ impl TaskRecord {
                 running_ms.push(run.running_ms);
             }
         }
+
+        // The record counts a part as queued until it ends, so leave out those on hosts.
         for (&status, &count) in &self.counts {
             add(
                 self.shown(status),

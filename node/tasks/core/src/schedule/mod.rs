@@ -225,20 +225,17 @@ impl Scheduler {
         now: TimeMs,
     ) -> Option<Placement> {
         let preferred = self.preferred(is_allowed, now);
-        let place = |candidate: &Candidate| Placement {
-            candidate: *candidate,
-            finish_ms: self.finish_ms(candidate, input_bytes, now),
-            compared: preferred.len(),
-        };
-        let ready = || {
-            preferred
-                .iter()
-                .copied()
-                .filter(|candidate| self.load(candidate).paused_until <= now)
-        };
-        let best = ready()
-            .map(place)
-            .min_by_key(|placement| placement.finish_ms)?;
+        let ready: Vec<_> = preferred
+            .iter()
+            .filter(|candidate| self.load(candidate).paused_until <= now)
+            .map(|candidate| Placement {
+                candidate: **candidate,
+                finish_ms: self.finish_ms(candidate, input_bytes, now),
+                compared: preferred.len(),
+            })
+            .collect();
+        let best = ready.iter().min_by_key(|it| it.finish_ms)?;
+
         // A slower candidate is useful if it finishes one part before the best one could work
         // through the backlog.
         let rounds = (backlog as u64)
@@ -246,18 +243,24 @@ impl Scheduler {
             .unwrap_or(0);
         let useful_ms = nearly(best.finish_ms)
             .saturating_add(self.part_ms(&best.candidate).saturating_mul(rounds));
-        let has_room = |candidate: &&Candidate| self.load(candidate).running < self.room(candidate);
-        let free = || {
-            ready()
-                .filter(has_room)
-                .map(place)
-                .filter(|placement| placement.finish_ms <= useful_ms)
-        };
-        let earliest_ms = free().map(|placement| placement.finish_ms).min()?;
-        let order = |it: &Candidate| (it.rate, !it.is_attested, it.mg_per_kwh, !it.is_local);
-        free()
-            .filter(|it| it.finish_ms <= nearly(earliest_ms))
-            .min_by_key(|it| (order(&it.candidate), it.finish_ms))
+        let free = ready.iter().filter(|it| {
+            self.load(&it.candidate).running < self.room(&it.candidate) && it.finish_ms <= useful_ms
+        });
+
+        // Of the candidates that are nearly the fastest, take the cheapest, and then the cleanest.
+        let earliest_ms = free.clone().map(|it| it.finish_ms).min()?;
+        free.filter(|it| it.finish_ms <= nearly(earliest_ms))
+            .min_by_key(|it| {
+                let on = &it.candidate;
+                (
+                    on.rate,
+                    !on.is_attested,
+                    on.mg_per_kwh,
+                    !on.is_local,
+                    it.finish_ms,
+                )
+            })
+            .copied()
     }
 
     /// Records that a part was sent to a candidate.
@@ -439,41 +442,46 @@ impl Scheduler {
     /// criterion. Any host can claim a clean country, so another host's claim counts only if no
     /// attested candidate works.
     fn preferred(&self, is_allowed: impl Fn(CandidateId) -> bool, now: TimeMs) -> Vec<&Candidate> {
-        let measure = |candidate: &Candidate| match self.prefer {
-            Prefer::Fast => 0,
-            Prefer::Cheap => candidate.rate.0,
-            Prefer::Green => candidate.mg_per_kwh,
-        };
         let mut allowed: Vec<_> = self
             .candidates
             .iter()
             .filter(|candidate| is_allowed(candidate.id))
             .collect();
-        let is_working = |candidate: &&Candidate| self.is_working(candidate, now);
+
         if self.prefer == Prefer::Green
             && allowed
                 .iter()
-                .copied()
-                .filter(is_working)
-                .any(|it| it.is_attested)
+                .any(|it| self.is_working(it, now) && it.is_attested)
         {
             allowed.retain(|candidate| candidate.is_attested || candidate.is_local);
         }
-        let is_free = |it: &&Candidate| {
-            is_working(it) && it.queued.saturating_add(self.load(it).running) < it.slots
-        };
-        if self.has_deadline && allowed.iter().any(is_free) {
-            allowed.retain(is_free);
+
+        // A task with a deadline does not queue for a preferred candidate while another is free.
+        if self.has_deadline && allowed.iter().any(|it| self.can_start_now(it, now)) {
+            allowed.retain(|it| self.can_start_now(it, now));
         }
-        let best = allowed
-            .iter()
-            .copied()
-            .filter(is_working)
-            .map(measure)
-            .min()
-            .unwrap_or(u64::MAX);
-        allowed.retain(|candidate| Prefer::is_near_best(measure(candidate), best));
+
+        let working = allowed.iter().filter(|it| self.is_working(it, now));
+        let best = working.map(|it| self.measure(it)).min().unwrap_or(u64::MAX);
+        allowed.retain(|candidate| Prefer::is_near_best(self.measure(candidate), best));
         allowed
+    }
+
+    /// Returns a candidate's value on the preferred criterion. Lower is better.
+    const fn measure(&self, candidate: &Candidate) -> u64 {
+        match self.prefer {
+            Prefer::Fast => 0,
+            Prefer::Cheap => candidate.rate.0,
+            Prefer::Green => candidate.mg_per_kwh,
+        }
+    }
+
+    fn can_start_now(&self, candidate: &Candidate, now: TimeMs) -> bool {
+        self.is_working(candidate, now)
+            && candidate
+                .queued
+                .saturating_add(self.load(candidate).running)
+                < candidate.slots
     }
 
     fn finish_ms(&self, candidate: &Candidate, input_bytes: u64, now: TimeMs) -> u64 {
@@ -484,6 +492,7 @@ impl Scheduler {
             .checked_div(candidate.slots)
             .unwrap_or(0);
         let part_ms = self.part_ms(candidate);
+
         // The work of others may be much longer than this task's parts.
         let wait_ms = if load.part_ms.is_some() {
             0
@@ -491,6 +500,7 @@ impl Scheduler {
             candidate.wait_ms
         };
         let queue_ms = part_ms.saturating_mul(ahead.into()).max(wait_ms);
+
         // A candidate that has refused for some time is expected to refuse for as long again.
         let refusing_ms = load.refusing_since.map_or(0, |since| now.since_ms(since));
         [

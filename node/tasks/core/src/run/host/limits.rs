@@ -70,6 +70,7 @@ impl<O> HostRuns<O> {
             .get(&node)
             .into_iter()
             .flat_map(|requester| requester.runs.values());
+
         match billing {
             Billing::Own => {}
             Billing::Free => {
@@ -79,6 +80,7 @@ impl<O> HostRuns<O> {
                         "the host keeps {runs} parts that this node has not collected"
                     )));
                 }
+
                 if bytes > 0 && bytes >= limits.result_bytes {
                     return Err(Failure::busy(format!(
                         "the host keeps {} MiB of results that this node has not collected, and \
@@ -95,6 +97,7 @@ impl<O> HostRuns<O> {
                     .values()
                     .flat_map(|requester| requester.runs.values());
                 let (all_runs, all_bytes) = totals(everyone.filter(|run| run.is_paid()));
+
                 let is_own_full = runs >= PAID_RUNS_MAX || bytes >= UNPAID_BYTES_MAX;
                 if is_own_full || all_runs >= ALL_PAID_RUNS_MAX || all_bytes > limits.result_bytes {
                     return Err(too_many_runs());
@@ -125,6 +128,7 @@ impl<O> HostRuns<O> {
                         run.is_paid() && expires.since_ms(now) <= KEEP_MS - UNPAID_MS
                     }
                 };
+
                 if gives_way && oldest.is_none_or(|(earliest, ..)| expires < earliest) {
                     oldest = Some((expires, owner, id));
                 }
@@ -142,6 +146,7 @@ fn check_in_progress(requester: &Requester, terms: &Terms, limits: Limits) -> Re
             .filter(|run| run.is_in_progress())
             .map(|run| &run.terms)
     };
+
     match terms.billing {
         Billing::Own | Billing::Paid { is_job: false, .. } => {}
         Billing::Free => {
@@ -151,6 +156,7 @@ fn check_in_progress(requester: &Requester, terms: &Terms, limits: Limits) -> Re
                 .filter(|other| other.token == terms.token)
                 .map(places)
                 .sum();
+
             if own >= free_places.saturating_mul(RUNS_PER_FREE_PLACE) {
                 return Err(Failure::busy(format!(
                     "your parts in progress take {own} places on the host, your share of this \

@@ -127,6 +127,7 @@ impl<O> HostRuns<O> {
         // The clock may have been set back, and a serial number must not repeat.
         self.last_number = self.last_number.max(run.serial);
         self.remove(run.requester, &run.id);
+
         let mut restored = Run {
             serial: run.serial,
             terms,
@@ -163,11 +164,13 @@ impl<O> HostRuns<O> {
             epoch: requester.epoch,
             refusals: Vec::new(),
         };
+
         // The requester no longer waits for a batch that was overtaken, and has repeated what it
         // still wants.
         if batch.sequence <= requester.sequence {
             return Ok(applied);
         }
+
         requester.sequence = batch.sequence;
         for (id, command) in batch.commands {
             match self.on_command(from, id, command, limits, now) {
@@ -225,6 +228,9 @@ impl<O> HostRuns<O> {
         now: TimeMs,
     ) -> Result<Changes<RunRef>, Superseded> {
         let requester = self.session(from, watch.session, now)?;
+
+        // A cursor from another epoch says nothing about these runs, so start again from the
+        // beginning.
         let mut cursor = watch
             .after
             .filter(|after| after.epoch == requester.epoch)
@@ -232,6 +238,7 @@ impl<O> HostRuns<O> {
                 epoch: requester.epoch,
                 version: 0,
             });
+
         let mut reports = Vec::new();
         let mut bytes_left = CHANGES_BYTES_MAX.min(watch.bytes_max.into());
         for (version, id) in changes_after(requester, watch.after) {
@@ -256,6 +263,7 @@ impl<O> HostRuns<O> {
                     now,
                 ),
             });
+
             cursor.version = version;
             bytes_left = bytes_left.saturating_sub(report_bytes(run));
             if bytes_left == 0 {
@@ -301,6 +309,7 @@ impl<O> HostRuns<O> {
         else {
             return;
         };
+
         let was_in_progress = run.is_in_progress();
         if !run.apply(event, now) {
             return;
@@ -309,6 +318,7 @@ impl<O> HostRuns<O> {
             run.expires = Some(now.plus_ms(KEEP_MS));
             run.deliver_on_credit(&mut self.credit, now);
         }
+
         match run.state {
             State::Failed(_) | State::Withdrawn => self.actions.push_back((of, HostAction::Forget)),
             // An own result goes straight into the store of its task.
@@ -325,6 +335,7 @@ impl<O> HostRuns<O> {
             }
             State::Queued | State::Running { .. } | State::Finished { .. } => {}
         }
+
         requester.on_changed(of.id);
     }
 
@@ -435,6 +446,7 @@ impl<O> HostRuns<O> {
                     State::Failed(failure) if failure.exit_code.is_some() => true,
                     State::Queued | State::Failed(_) | State::Withdrawn => continue,
                 };
+
                 at_risk.push(RunAtRisk {
                     requester: node,
                     has_ended,
@@ -490,6 +502,7 @@ impl<O> HostRuns<O> {
                 ),
             };
         };
+
         let of = RunRef {
             requester: from,
             id,

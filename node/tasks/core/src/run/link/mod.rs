@@ -266,6 +266,7 @@ impl<D: Clone> Link<D> {
 
     /// Returns a request to send now, and its timeout in milliseconds.
     pub fn next_request(&mut self, now: TimeMs) -> Option<(Request, u64)> {
+        // Start times are the most urgent, then commands, and then the long poll for reports.
         if self.starts.is_ready(now) && !self.start_times.is_empty() {
             let times: Vec<_> = self
                 .start_times
@@ -276,12 +277,15 @@ impl<D: Clone> Link<D> {
             self.starts.in_flight = Some(times.iter().map(|(id, _)| *id).collect());
             return Some((Request::StartTimes(StartTimes(times)), START_TIMEOUT_MS));
         }
+
         if self.commands.is_ready(now) && !self.outbox.is_empty() {
             return Some((Request::Commands(self.next_batch()), TIMEOUT_MS));
         }
+
         if !self.watch.is_ready(now) || self.runs.values().all(Run::is_over) {
             return None;
         }
+
         self.watch.in_flight = Some(now);
         let patience = || self.runs.values().map(|run| run.plan.patience);
         let is_urgent = patience().any(|patience| patience.is_urgent);
@@ -293,6 +297,7 @@ impl<D: Clone> Link<D> {
             None if is_impatient => SHORT_HOLD_MS,
             None => LONG_HOLD_MS,
         };
+
         let watch = Watch {
             session: self.session,
             after: self.cursor,
@@ -351,6 +356,7 @@ impl<D: Clone> Link<D> {
                 self.cursor = Some(cursor);
                 self.watch.failures = 0;
                 self.watch.not_before = sent.plus_ms(WATCH_GAP_MS);
+
                 for report in reports {
                     if let Some(run) = self.runs.get_mut(&report.run) {
                         self.changed.insert(report.run);
@@ -373,6 +379,7 @@ impl<D: Clone> Link<D> {
                 self.silence = Some((error, now));
             }
         }
+
         self.watch.back_off(RETRY, now);
     }
 
@@ -394,6 +401,7 @@ impl<D: Clone> Link<D> {
         if std::mem::replace(&mut self.was_isolated, around.is_isolated) && !around.is_isolated {
             self.excuse(|run| !run.plan.patience.is_repeatable, now);
         }
+
         for (id, run) in &mut self.runs {
             let before = (run.contact, run.is_pending());
             // The host may have come back since the last watch, so that says nothing about a later
@@ -407,6 +415,7 @@ impl<D: Clone> Link<D> {
                 self.changed.insert(*id);
             }
         }
+
         if !self.runs.is_empty() {
             self.used = now;
         } else if now.since_ms(self.used) > RELEASE_PATIENCE_MS {
@@ -480,6 +489,7 @@ impl<D: Clone> Link<D> {
             .iter()
             .filter(|(_, command)| command.order().is_none());
         let mut ids: Vec<RunId> = others.map(|(id, _)| *id).take(COMMANDS_MAX).collect();
+
         let mut batch_bytes = 0_usize;
         for (id, _) in self
             .outbox
@@ -496,6 +506,7 @@ impl<D: Clone> Link<D> {
             }
             ids.push(*id);
         }
+
         let commands: Vec<_> = ids
             .into_iter()
             .filter_map(|id| self.outbox.remove_entry(&id))
@@ -556,6 +567,7 @@ impl<D: Clone> Link<D> {
             (Some(run), Command::Order(())) => renewal(&run.plan),
             (Some(_), command) => command,
         };
+
         // A newer command replaces this one, unless it only asks for a report.
         if self
             .outbox

@@ -98,6 +98,7 @@ impl Plan {
             // task for ever.
             (true, true, None) | (false, ..) => OnSilence::GiveUp,
         };
+
         let base_ms = match work {
             _ if options.at_most_once => 0,
             _ if options.is_group() => NATIVE_PATIENCE_MS,
@@ -105,6 +106,7 @@ impl Plan {
             Work::Call(_) => CALL_PATIENCE_MS,
             Work::Native(_) => NATIVE_PATIENCE_MS,
         };
+
         // In a private mesh, the last host may take any time, because its owner's programs come
         // first.
         let may_be_slow = candidate.is_local || is_last_host && kind.trusts_reports();
@@ -122,6 +124,7 @@ impl Plan {
             }
             _ => None,
         };
+
         // The machines of a private mesh often vanish without closing their connections.
         let is_urgent = options.together || pace.is_some() && kind.trusts_reports();
         Self {

@@ -176,9 +176,11 @@ impl<D> Run<D> {
         if !self.is_pending() {
             return;
         }
+
         self.contact = Contact::Heard;
         self.start = self.start.or(report.start);
         self.checkpoint_version = report.checkpoint_version;
+
         self.state = match report.status {
             // The host has not seen the latest limit yet.
             Status::NeedsFunds(_) | Status::Withheld(_) | Status::Finished(_)
@@ -256,6 +258,7 @@ impl<D> Run<D> {
         if self.plan.suspended_with.is_some_and(around.is_frozen) {
             self.excuse_until(now);
         }
+
         match (self.wish, error) {
             // A client waits for the stop, so it has no patience, unless this machine is still
             // reconnecting.
@@ -293,6 +296,7 @@ impl<D> Run<D> {
             (State::Running, Contact::Heard) => Phase::Running,
             (State::Ready, Contact::Heard) => Phase::Ready,
         };
+
         let outcome = if let State::Concluded(outcome) = &self.state {
             Some(outcome.clone())
         } else {
