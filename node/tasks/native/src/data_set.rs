@@ -89,6 +89,7 @@ impl JobView {
             .chain(key_dirs.iter().cloned())
             .chain(CLOSED_DIRS.map(PathBuf::from))
             .collect();
+
         if let Some(exposed) = exposed_by(dir, &closed, home.as_deref()) {
             return Err(DataDirError::Private(exposed));
         }
@@ -107,6 +108,7 @@ impl JobView {
         let mut pending = VecDeque::from([dir.to_owned()]);
         let mut entries_left = CHECKED_ENTRIES_MAX;
         let mut hidden = Vec::new();
+
         while let Some(path) = pending.pop_front() {
             let metadata = path.symlink_metadata()?;
             if metadata.is_symlink() {
@@ -143,6 +145,7 @@ fn exposed_by(dir: &Path, closed: &[PathBuf], home: Option<&Path>) -> Option<Pat
     {
         return Some(dir.to_owned());
     }
+
     let closed = closed.iter().map(PathBuf::as_path);
     let mut kept_out = closed
         .clone()

@@ -54,6 +54,7 @@ impl Enforcement {
             Some(Confinement::Unconfined) => return vec!["evade every limit"],
             Some(Confinement::Bubblewrap | Confinement::Landlock) => {}
         }
+
         gaps.push("hide disk space in deleted files that it has only mapped or sent to a socket");
         if !self.has_cgroup {
             gaps.push("hide memory in kernel buffers and in shared mappings");

@@ -145,6 +145,7 @@ fn allocated(mut gpus: Vec<Gpu>, visible: Option<&str>) -> Vec<Gpu> {
             .is_some_and(|own| access(own, Access::READ_OK | Access::WRITE_OK).is_ok())
     });
     let Some(visible) = visible else { return gpus };
+
     let find = |entry: &str| match entry.parse::<usize>() {
         Ok(index) => gpus.get(index),
         Err(_) if entry.is_empty() => None,
@@ -154,6 +155,7 @@ fn allocated(mut gpus: Vec<Gpu>, visible: Option<&str>) -> Vec<Gpu> {
                 .is_some_and(|uuid| uuid.starts_with(entry))
         }),
     };
+
     let named: Vec<&Gpu> = visible.split(',').map(str::trim).map_while(find).collect();
     gpus.iter()
         .filter(|gpu| named.contains(gpu))
@@ -178,6 +180,7 @@ fn nvidia(root: &Path, dir: &Path) -> Option<Gpu> {
             .find_map(|line| line.strip_prefix(label))
             .map(str::trim)
     };
+
     let own = format!("nvidia{}", field("Device Minor:")?);
     let devices = [&own, "nvidiactl", "nvidia-uvm", "nvidia-uvm-tools"]
         .map(|name| root.join("dev").join(name));
@@ -185,6 +188,7 @@ fn nvidia(root: &Path, dir: &Path) -> Option<Gpu> {
     let uuid = field("GPU UUID:")
         .filter(|uuid| !uuid.contains('?'))
         .map(str::to_owned);
+
     devices[0].exists().then(|| Gpu {
         vendor: GpuVendor::Nvidia,
         name,
@@ -207,11 +211,13 @@ fn amd(root: &Path, dir: &Path) -> Option<Gpu> {
                 .to_owned(),
         )
     };
+
     let devices = vec![root.join("dev/dri").join(own), root.join("dev/kfd")];
     let is_usable =
         field("vendor")? == AMD_PCI_VENDOR && devices.iter().all(|device| device.exists());
     let name = field("product_name").unwrap_or_else(|| "AMD GPU".to_owned());
     let uuid = field("unique_id").map(|id| format!("GPU-{id}"));
+
     is_usable.then_some(Gpu {
         vendor: GpuVendor::Amd,
         name,

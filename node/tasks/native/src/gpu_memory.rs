@@ -17,6 +17,7 @@ impl GpuSet {
         {
             of_nvidia = output_of(&mut command).await;
         }
+
         let mut readings = Vec::new();
         for gpu in self.cards() {
             let reading = match (&gpu.sysfs_dir, &gpu.uuid, &of_nvidia) {

@@ -54,6 +54,7 @@ impl PartDir {
             if remove_leaf(&path, path.symlink_metadata()?.is_dir())? {
                 continue;
             }
+
             grant_access(&path)?;
             for entry in fs::read_dir(&path)? {
                 let entry = entry?;

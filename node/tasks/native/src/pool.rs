@@ -154,6 +154,7 @@ impl HelperPool {
                 "the helper process for native jobs failed: {error}"
             ))
         };
+
         // With the lowest priority, a held part could miss its start by seconds. Its helper gets
         // that afterwards.
         let mut helper = self
@@ -163,6 +164,7 @@ impl HelperPool {
         helper.task = launch.task;
         launch.dir = helper.dir.get_or_insert(launch.dir).clone();
         *helper.lease.lock() = controls.lease.take();
+
         match helper.exchange(&launch, &mut controls).await {
             Ok(outcome) => {
                 *helper.lease.lock() = None;
@@ -185,6 +187,8 @@ impl HelperPool {
     fn take(&self, is_foreign: bool, task: Option<Hash>) -> io::Result<Helper> {
         let mut idle = self.idle.lock();
         idle.retain(|helper| !helper.reaper.is_finished());
+
+        // Prefer a helper that has run this task, because it can reuse its sandbox.
         let last_of = |task| {
             idle.iter()
                 .rposition(|helper| helper.is_foreign == is_foreign && helper.task == task)
@@ -192,6 +196,8 @@ impl HelperPool {
         if let Some(index) = last_of(task).or_else(|| last_of(None)) {
             return Ok(idle.remove(index));
         }
+
+        // Otherwise, take over another task's helper, unless tasks keep evicting each other.
         let mut evicted = self.evicted.lock();
         let takes_turns =
             task.is_some_and(|task| evicted.contains(&task)) && idle.len() < RESERVED_HELPERS_MAX;
@@ -226,6 +232,7 @@ impl HelperPool {
             .args(args)
             .env_clear()
             .envs(inherited.into_iter().flatten());
+
         let (requests, stdin) = std::os::unix::net::UnixStream::pair()?;
         requests.set_nonblocking(true)?;
         let requests = UnixStream::from_std(requests)?;
@@ -235,6 +242,7 @@ impl HelperPool {
             .spawn()?;
         let pid = child.id();
         let replies = BufReader::new(child.stdout.take().ok_or(io::ErrorKind::BrokenPipe)?);
+
         let idle = Arc::downgrade(&self.idle);
         let lease = Arc::new(Mutex::new(None));
         let held_until_exit = Arc::clone(&lease);
@@ -247,6 +255,7 @@ impl HelperPool {
             }
             drop(held_until_exit);
         });
+
         Ok(Helper {
             pid,
             requests,
@@ -277,6 +286,7 @@ impl Helper {
             frames.extend(frame(&Request::Suspend(true))?);
         }
         self.requests.write_all(&frames).await?;
+
         let mut processes: Option<ProcessTree> = None;
         loop {
             // Both of these are safe to cancel.
@@ -285,6 +295,7 @@ impl Helper {
                 request = controls.next_change(&mut forwarded) => Some(request),
                 filled = self.replies.fill_buf() => filled.map(|_| None)?,
             };
+
             let request = match change {
                 Some(request) => request,
                 None => match receive(&mut self.replies).await? {
@@ -338,6 +349,7 @@ impl Helper {
                     Reply::Features(_) => return Err(io::ErrorKind::InvalidData.into()),
                 },
             };
+
             // The helper reads no request while it writes the job's log to a hanging disk.
             if let (Request::Suspend(true), Some(tree)) = (&request, processes) {
                 suspend(tree);
@@ -372,6 +384,7 @@ impl Controls {
             }
             self.portal.used().await;
         };
+
         tokio::select! {
             biased;
             true = is_stopped, if !forwarded.is_stopped => {

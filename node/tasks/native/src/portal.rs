@@ -151,6 +151,8 @@ impl Portal {
         for file in &files {
             rustix::io::ioctl_fionbio(file, true).map_err(io::Error::from)?;
         }
+
+        // Init sends either one terminal or three pipes.
         let mut files = files.into_iter();
         let (stdin, stdout, stderr, terminal) = match (files.next(), files.next(), files.next()) {
             (Some(master), None, None) => {
@@ -159,6 +161,7 @@ impl Portal {
             (Some(stdin), Some(stdout), Some(stderr)) => (stdin, stdout, Some(stderr), None),
             _ => return Err(too_many_files()),
         };
+
         Ok(RunningShell {
             stdin: pipe::Sender::from_owned_fd_unchecked(stdin)?,
             stdout: pipe::Receiver::from_owned_fd_unchecked(stdout)?,
@@ -259,6 +262,7 @@ impl Portal {
                     })?;
             answer.map(|()| (files, call))
         };
+
         let busy = |_| Failure::unavailable("the job is still starting, or its host is too busy");
         timeout(STEP_TIMEOUT, exchange).await.map_err(busy)?
     }
@@ -355,6 +359,7 @@ async fn exchange(
         })
         .await?;
     drop(theirs);
+
     let mut ours = UnixStream::from_std(ours)?;
     let files = ours
         .async_io(Interest::READABLE, || descriptors::receive(&ours))

@@ -229,6 +229,7 @@ impl Runner {
         let parts_dir = settings.dir.join("parts").canonicalize()?;
         let first_part = remove_stale_parts(&parts_dir)?;
         let settings_changed_at = program_age::settings_changed_at(&settings);
+
         let private = settings
             .private_dirs
             .into_iter()
@@ -243,6 +244,7 @@ impl Runner {
         let last_resort = settings
             .allows_unconfined
             .then_some(Confinement::Unconfined);
+
         Ok(Self(Arc::new(Shared {
             parts_dir,
             next_part: AtomicU64::new(first_part),
@@ -264,6 +266,7 @@ impl Runner {
         self.0
             .access
             .send_modify(|access| access.blocked_ports.push(port));
+
         // Clients try `[::1]` first for `localhost`, so a job that listened there would receive
         // their tokens.
         let reserve = |socket: TcpSocket| {
@@ -314,6 +317,7 @@ impl Runner {
         if !command.starts_with('/') && (has_environment || command.contains('/')) {
             return Ok(None);
         }
+
         let known = self.0.commands.lock().get(command).cloned();
         let known = known.filter(|known| {
             file_version(&known.path).is_ok_and(|version| version == known.version)
@@ -324,6 +328,7 @@ impl Runner {
         {
             return Ok(Some(known.fingerprint));
         }
+
         let access = self.0.access.borrow().clone();
         let is_visible =
             |path: &PathBuf| view::resolve(machine.confinement, &access, path).is_some();
@@ -342,6 +347,7 @@ impl Runner {
                 .await
                 .map_err(io::Error::from)??,
         };
+
         let fingerprint = found.fingerprint;
         let mut commands = self.0.commands.lock();
         if commands.len() >= COMMANDS_MAX {
@@ -430,6 +436,7 @@ impl Runner {
             return Err(protocol::stopped_before_start());
         }
         self.check_tunnels(run.job.connectivity).await?;
+
         let gpus = self.0.gpus.select(&run.gpus);
         let mut launch = self.launch(machine, run.job.needs_network)?;
         let has_image = run.job.layers().is_some();
@@ -439,6 +446,7 @@ impl Runner {
                 .env
                 .insert("PATH".to_owned(), image::DEFAULT_PATH.to_owned());
         }
+
         launch.task = Some(run.task);
         launch.part = run.part;
         launch.mounts = run.job.mounts;
@@ -449,6 +457,7 @@ impl Runner {
         if launch.is_held {
             launch.args.splice(..0, COMMAND_PREFIX.map(str::to_owned));
         }
+
         launch
             .env
             .extend(THREAD_VARIABLES.map(|name| (name.to_owned(), run.grant.cpus.to_string())));
@@ -460,6 +469,7 @@ impl Runner {
         add_tunnels(run.job.connectivity, run.part, &mut launch)?;
         launch.env.extend(run.job.env);
         launch.env.extend(gpus.variables());
+
         if let Some(prefix) = run.environment {
             let prefix = path::absolute(prefix)?;
             launch.environment_inode = Some(prefix.metadata()?.ino());
@@ -473,6 +483,7 @@ impl Runner {
                 launch.access.readable.push(HostPath(prefix));
             }
         }
+
         launch.access.devices = host_paths(gpus.devices().cloned())?;
         launch.stdin = (run.job.stdin.size > 0).then_some(HostPath(run.stdin));
         launch.output = HostPath(run.output);
@@ -491,6 +502,7 @@ impl Runner {
             scratch_bytes: run.scratch_bytes,
             ..launch.limits
         };
+
         if let Some((
             policy,
             Checkpointing {
@@ -504,6 +516,7 @@ impl Runner {
                 staging: HostPath(staging.clone()),
             });
         }
+
         let controls = Controls {
             snapshots: run
                 .checkpointing
@@ -518,6 +531,7 @@ impl Runner {
             trees: run.trees,
             lease: None,
         };
+
         let followed = Box::pin(run.logs.follow(
             launch.logs.to_path_buf(),
             self.0.helpers.run(launch, controls),
@@ -546,6 +560,7 @@ impl Runner {
             .into_iter()
             .chain(tool.args)
             .collect();
+
         launch.env.extend(tool.env);
         launch.access.servers = tool.servers;
         launch.work_dir = Some(HostPath(path::absolute(&tool.work_dir)?));
@@ -567,6 +582,7 @@ impl Runner {
                  {BROKER_NEEDS}"
             )));
         }
+
         let dir = self.unused_path();
         let env = [
             ("PATH", &*machine.search_path),
@@ -639,9 +655,11 @@ impl Runner {
         if std::env::consts::OS != "linux" {
             return Err(Failure::declined("native jobs need a Linux host"));
         }
+
         let inspected = self.0.helpers.inspect().await;
         let features = inspected
             .map_err(|error| Failure::failed(format!("cannot start a helper process: {error}")))?;
+
         let mut obstacles = Vec::new();
         for &confinement in &self.0.candidates {
             let search_path = view::search_path(confinement, &self.0.access.borrow());
@@ -668,6 +686,7 @@ impl Runner {
                 Err(failure) => return Err(failure),
             }
         }
+
         obstacles.push(
             "install bubblewrap and allow user namespaces, or set native.unconfined".to_owned(),
         );
@@ -775,6 +794,7 @@ fn remove_stale_parts(dir: &Path) -> io::Result<u64> {
     let Some(highest) = numbers.max() else {
         return Ok(0);
     };
+
     std::thread::Builder::new()
         .name("native-cleanup".to_owned())
         .spawn(move || {
@@ -828,6 +848,7 @@ fn add_tunnels(connectivity: Connectivity, part: u32, launch: &mut Launch) -> Re
             ("MESH30K_NODES", ranks.count.to_string()),
         ]);
     }
+
     if connectivity.has_models {
         variables.extend([
             ("OPENAI_BASE_URL", format!("http://{GATEWAY}/openai/v1")),
@@ -836,6 +857,7 @@ fn add_tunnels(connectivity: Connectivity, part: u32, launch: &mut Launch) -> Re
             ("ANTHROPIC_API_KEY", GATEWAY_KEY.to_owned()),
         ]);
     }
+
     launch.env.extend(
         variables
             .into_iter()
@@ -854,6 +876,7 @@ fn activate(prefix: &Path, search_path: &str, launch: &mut Launch) {
             .symlink_metadata()
             .is_ok_and(|metadata| metadata.is_dir())
     };
+
     let name = if has_dir("conda-meta") {
         "CONDA_PREFIX"
     } else {
@@ -867,6 +890,7 @@ fn activate(prefix: &Path, search_path: &str, launch: &mut Launch) {
         .entry("PATH".to_owned())
         .or_default()
         .insert_str(0, &format!("{}/bin:", prefix.display()));
+
     if ["conda-meta", "etc", "etc/conda", "etc/conda/activate.d"]
         .into_iter()
         .all(has_dir)

@@ -27,17 +27,15 @@ const LINKS_MAX: u32 = 40;
 /// Returns whether a job can read `path`. The closest parent that is readable or private decides.
 pub(crate) fn is_visible(confinement: Confinement, access: &Access, path: &Path) -> bool {
     let depth = |dir: &Path| path.starts_with(dir).then(|| dir.components().count());
-    let granted = access
-        .readable
-        .iter()
-        .chain(&access.writable)
-        .map(|dir| &**dir);
-    let readable_depth = granted
-        .chain(SYSTEM_DIRS.map(Path::new))
-        .filter_map(depth)
-        .max();
+    let readable_depth = granted_dirs(access).filter_map(depth).max();
     let private_depth = access.private.iter().filter_map(|dir| depth(dir)).max();
     confinement == Confinement::Unconfined || readable_depth > private_depth
+}
+
+/// Returns the directories that a job may read or write, including the system's.
+fn granted_dirs(access: &Access) -> impl Iterator<Item = &Path> {
+    let granted = access.readable.iter().chain(&access.writable);
+    granted.map(|dir| &**dir).chain(SYSTEM_DIRS.map(Path::new))
 }
 
 /// Returns the canonical form of an absolute path, if a job can see its target and every step on
@@ -58,17 +56,7 @@ pub(crate) fn resolve(confinement: Confinement, access: &Access, path: &Path) ->
         readable,
         ..access.clone()
     };
-    let is_known = |step: &Path| {
-        let granted = access
-            .readable
-            .iter()
-            .chain(&access.writable)
-            .map(|dir| &**dir);
-        let is_parent = granted
-            .chain(SYSTEM_DIRS.map(Path::new))
-            .any(|dir| dir.starts_with(step));
-        is_parent || is_visible(confinement, &access, step)
-    };
+
     let mut pending: Vec<_> = path.iter().rev().map(OsStr::to_os_string).collect();
     let mut real = PathBuf::new();
     let mut links_left = LINKS_MAX;
@@ -78,9 +66,13 @@ pub(crate) fn resolve(confinement: Confinement, access: &Access, path: &Path) ->
         } else if name != "." {
             real.push(name);
         }
-        if !is_known(&real) {
+
+        // A job knows the parents of a granted directory, even if it cannot list them.
+        let is_parent = granted_dirs(&access).any(|dir| dir.starts_with(&real));
+        if !is_parent && !is_visible(confinement, &access, &real) {
             return None;
         }
+
         if real.symlink_metadata().ok()?.is_symlink() {
             links_left = links_left.checked_sub(1)?;
             pending.extend(real.read_link().ok()?.iter().rev().map(OsStr::to_os_string));
@@ -102,6 +94,7 @@ pub(crate) fn search_path(confinement: Confinement, access: &Access) -> String {
         .iter()
         .flat_map(std::env::split_paths)
         .chain(extra);
+
     let mut dirs = Vec::new();
     for dir in candidates.chain(std::env::split_paths(STANDARD_PATH)) {
         let text = dir.to_string_lossy().into_owned();

@@ -69,6 +69,8 @@ impl Cache {
                 None => drop(fs::remove_file(file.path())),
             }
         }
+
+        // Add the oldest file first, so that it is evicted first.
         found.sort();
         let mut cache = Self {
             dir: dir.to_owned(),
@@ -151,6 +153,7 @@ impl Cache {
             current: stamp,
         };
         self.next_id += 1;
+
         if let Some(old) = self
             .entries
             .insert(module, code.clone())
@@ -158,6 +161,8 @@ impl Cache {
         {
             drop(fs::remove_file(old.path));
         }
+
+        // The newest entry stays even if it exceeds the limit alone.
         let mut bytes: u64 = self.entries.values().map(|entry| entry.content.size).sum();
         while self.entries.len() > 1 && (bytes > self.bytes_max || self.entries.len() > ENTRIES_MAX)
         {

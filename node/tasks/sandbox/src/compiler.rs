@@ -93,12 +93,14 @@ impl Compiler {
         if let Some(known) = self.lookup(module) {
             return known;
         }
+
         let _place = self.places.try_acquire().map_err(|_| {
             let waiting = self.waiting_max;
             SandboxError::Busy(format!(
                 "the host is busy: {waiting} jobs wait for the compiler; try again later"
             ))
         })?;
+
         let turn = if priority == Priority::Own {
             &self.own_turn
         } else {
@@ -109,9 +111,12 @@ impl Compiler {
             known = self.compiled_by_another(module) => return known,
             turn = turn.acquire() => turn,
         };
+
+        // The previous holder of the turn may have compiled this module.
         if let Some(known) = self.lookup(module) {
             return known;
         }
+
         let started = Instant::now();
         let result = self.compile(launcher, module, path, priority, disk).await;
         self.compiled.notify_waiters();
@@ -159,12 +164,14 @@ impl Compiler {
         let partial = RemoveOnDrop(self.cache().partial_path());
         let started = Instant::now();
         let mut death = None;
+
         let wall_s = 120 + 4 * limits.cpu_s;
         let too_slow = format!(
             "the compiler did not finish within its limit of {wall_s} s; try again, or on another \
              host"
         );
         let mut timer = Timer::new(Duration::from_secs(wall_s), too_slow);
+
         let compiling = async {
             let mut process = Process::start(launcher, limits, priority).await?;
             timer.pid = process.id();
@@ -185,6 +192,7 @@ impl Compiler {
             }
         };
         let outcome = compiling.await;
+
         let error = match outcome {
             Ok(content) => return self.store(module.hash, &partial.0, content),
             Err(error @ SandboxError::Host(_)) if death.is_none() => return Err(error),
@@ -200,6 +208,8 @@ impl Compiler {
             }
             Err(error) => error,
         };
+
+        // The longer a failed compilation took, the longer it is remembered.
         let expires = Instant::now() + (started.elapsed() * FAILURE_BACKOFF).min(FAILURE_AGE_MAX);
         self.failures
             .lock()

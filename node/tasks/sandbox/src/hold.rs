@@ -23,6 +23,7 @@ pub(crate) async fn start(
     let progress =
         progress.ok_or_else(|| violation("it waits for a start time that it does not need"))?;
     progress.send_modify(|progress| progress.is_ready = true);
+
     let reply = async {
         let at = progress
             .subscribe()
@@ -36,6 +37,7 @@ pub(crate) async fn start(
         tokio::time::sleep(at.remaining()).await;
         timer.limit(process.receive()).await
     };
+
     // A WASI program has no effects, so a freeze may win even if the worker has just woken.
     let reply = tokio::select! {
         biased;
@@ -45,6 +47,7 @@ pub(crate) async fn start(
             return Err(SandboxError::NotStarted("the host's owner took the job's core before its start".to_owned()));
         }
     };
+
     let Reply::Started { boot_us } = reply else {
         return Err(violation(format!("{reply:?}")));
     };

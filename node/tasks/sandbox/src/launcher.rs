@@ -97,6 +97,7 @@ fn serve(program: &Program, mut orders: mpsc::Receiver<Order>) -> io::Result<()>
         .enable_time()
         .build()?;
     let mut server: Option<ForkServer> = None;
+
     loop {
         let order = match &server {
             Some(server) => {
@@ -105,6 +106,7 @@ fn serve(program: &Program, mut orders: mpsc::Receiver<Order>) -> io::Result<()>
             None => Ok(orders.blocking_recv()),
         };
         server.take_if(|server| server.expires <= Instant::now());
+
         match order {
             Ok(Some((runtime, is_foreign, reply))) => {
                 let _context = runtime.enter();

@@ -27,6 +27,7 @@ pub(crate) async fn receive(
 ) -> Result<(Exit, BlobRef), SandboxError> {
     let head = encode(&process.read_frame(INDEX_BYTES_MAX).await?);
     let index = OutputIndex::read(&mut head.as_slice()).map_err(violation)?;
+
     let sizes = index
         .files
         .values()
@@ -38,9 +39,11 @@ pub(crate) async fn receive(
             limits.output_bytes
         )));
     }
+
     if matches!(&index.exit, Exit::Trap(text) if *text != printable(text)) {
         return Err(violation("the name of the trap is not printable"));
     }
+
     let is_wasi_exit = matches!(
         index.exit,
         Exit::Code(_) | Exit::Trap(_) | Exit::OutOfFuel | Exit::OutputLimit
@@ -49,6 +52,7 @@ pub(crate) async fn receive(
     if !is_wasi_exit || !has_only_files || !index.executables.is_empty() {
         return Err(violation("only a native program can have this output"));
     }
+
     Ok((
         index.exit,
         process.save(head, content_bytes, path, disk).await?,

@@ -74,10 +74,12 @@ impl Process {
             .await
             .map_err(SandboxError::cannot("start a sandbox worker"))?;
         let child = worker.child;
+
         let autogroup = child.id().filter(|_| is_foreign).and_then(Autogroup::open);
         if let (Some(autogroup), Priority::ForeignAtOnce) = (&autogroup, priority) {
             autogroup.wait_until_lowered().await;
         }
+
         Ok(Self {
             child,
             stdin: worker.stdin,
@@ -156,6 +158,7 @@ impl Process {
         let mut hasher = blake3::Hasher::new();
         let mut chunk = prefix;
         let mut left = length;
+
         while left > 0 || !chunk.is_empty() {
             let start = chunk.len();
             disk.make_room(left.saturating_add(start as u64))?;
@@ -167,6 +170,7 @@ impl Process {
             chunk.clear();
             left -= count;
         }
+
         file.flush().await.map_err(failed)?;
         Ok(BlobRef {
             hash: Hash(*hasher.finalize().as_bytes()),
@@ -184,6 +188,7 @@ impl Process {
     /// Waits for a worker that closed its pipes too early, and explains why it ended.
     async fn cause_of_death(&mut self) -> SandboxError {
         self.death = Some(Death::Other);
+
         let mut stderr = Vec::new();
         if let Some(pipe) = self.stderr.take() {
             drop(pipe.take(STDERR_BYTES_MAX).read_to_end(&mut stderr).await);
@@ -193,6 +198,7 @@ impl Process {
             Ok(status) => status,
             Err(error) => return SandboxError::cannot("wait for the sandbox worker")(error),
         };
+
         let cpu_s = self.limits.cpu_s;
         if status.signal() == Some(Signal::XCPU.as_raw()) {
             self.death = Some(Death::CpuLimit);

@@ -93,6 +93,7 @@ impl Sandbox {
             memory_bytes,
             ..machine
         };
+
         Ok(Self {
             launcher: Launcher::new(&settings.worker)?,
             compiler: Compiler::new(&settings.cache_dir, parallel * WAITING_PER_SLOT)?,
@@ -171,6 +172,7 @@ impl Sandbox {
             JobError::Engine(_) => SandboxError::Stopped(error.to_string()),
             _ => SandboxError::BadModule(error.to_string()),
         })?;
+
         let module = run.job.module;
         // The compiler sends no reply while it works, so its priority cannot be lowered later.
         let priority = if run.is_foreign {
@@ -178,6 +180,7 @@ impl Sandbox {
         } else {
             Priority::Own
         };
+
         let mut load_error = String::new();
         // The second attempt compiles the module again.
         for _ in 0..2 {
@@ -214,12 +217,14 @@ impl Sandbox {
         let grant = self.acquire(run).await?;
         run.gate.thawed().await;
         run.gate.start()?;
+
         let too_slow = format!(
             "the program ran longer than this host's limit of {:?}; split the input, or raise the \
              host's `tasks.wall_ms`",
             run.timeout
         );
         let mut timer = Timer::new(run.timeout, too_slow);
+
         let request = request(run, code);
         let mut process =
             Process::start(&self.launcher, request.limits, self.priority(run)).await?;
@@ -227,6 +232,9 @@ impl Sandbox {
         timer
             .limit(process.send(&Request::Execute(request)))
             .await?;
+
+        // The worker is not trusted, so any reply that claims more fuel than the limit is a
+        // violation.
         let mut watchdog = Watchdog::new(process.id());
         loop {
             let reply = tokio::select! {
@@ -235,6 +243,7 @@ impl Sandbox {
                 error = watchdog.overrun(run.meter.used()) => return Err(error),
                 displacer = grant.displaced() => return Err(SandboxError::Displaced(displacer)),
             };
+
             match reply {
                 Reply::Progress(used) if used <= limits.fuel => {
                     run.meter.record(used);
@@ -245,6 +254,7 @@ impl Sandbox {
                         run.gate.parked_until(grant.resume()).await;
                         process.set_suspended(false);
                     }
+
                     // A WASI program has no effects, so a freeze can wait for its next report,
                     // about 50 ms later.
                     if run.gate.is_frozen() {

@@ -55,6 +55,7 @@ pub(super) async fn install(session: &Session, lock: &Lock) -> Result<(), Failur
     if !lock.conda.is_empty() {
         install_conda(session, lock, &prefix).await?;
     }
+
     if let Some(PipLock { python, .. }) = &lock.pip {
         // Jobs cannot write bytecode, so each part would compile its imports again. As in pip, a
         // file that does not compile is not an error. `env` follows the untrusted path inside the
@@ -148,11 +149,13 @@ async fn install_conda(session: &Session, lock: &Lock, prefix: &str) -> Result<(
             cache::remove(prefix_dir.join(name)).await?;
         }
     }
+
     tokio::fs::create_dir_all(prefix_dir.join("conda-meta")).await?;
     session
         .write(&format!("{PREFIX}/conda-meta/history"), "")
         .await?;
     session.write("explicit.txt", &lock.explicit_file()).await?;
+
     // micromamba reads the `.condarc` of its prefix, and a wheel may have put one into the real
     // prefix.
     let download = [
@@ -165,6 +168,7 @@ async fn install_conda(session: &Session, lock: &Lock, prefix: &str) -> Result<(
         "explicit.txt",
     ];
     session.download(Manager::Micromamba, &download).await?;
+
     let micromamba = session.owner.find(Manager::Micromamba).await?;
     let link = [
         "install",

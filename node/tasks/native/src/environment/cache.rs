@@ -131,6 +131,7 @@ impl Cache {
         let paths = fs::read_dir(&dir)?
             .map(|entry| Ok(entry?.path()))
             .collect::<io::Result<Vec<_>>>()?;
+
         let key_of = |path: &Path| path.file_stem()?.to_str()?.parse::<Hash>().ok();
         let mut by_last_use = BTreeMap::new();
         for marker in paths.iter().filter(|path| {
@@ -149,6 +150,7 @@ impl Cache {
                 by_last_use.insert((marker.metadata()?.modified()?, key), entry);
             }
         }
+
         let mut state = State {
             ready: by_last_use.into_values().collect(),
             pending: BTreeMap::new(),
@@ -157,11 +159,14 @@ impl Cache {
             fs::remove_file(marker_path(&dir, victim))?;
             state.ready.retain(|entry| entry.key != victim);
         }
+
         let kept: BTreeSet<_> = state.ready.iter().map(|entry| entry.key).collect();
-        paths
-            .iter()
-            .filter(|path| key_of(path).is_none_or(|key| !kept.contains(&key)))
-            .for_each(|path| discard(path));
+        for path in &paths {
+            if key_of(path).is_none_or(|key| !kept.contains(&key)) {
+                discard(path);
+            }
+        }
+
         let builds = Semaphore::new(BUILDS_MAX);
         Ok(Self {
             dir,
@@ -264,9 +269,12 @@ impl Cache {
         let Some(position) = state.ready.iter().position(|entry| entry.key == key) else {
             return Some(Lookup::Pending(state.pending.get(&key)?.subscribe()));
         };
+
         let entry = state.ready.remove(position);
         let prefix = entry.prefix.clone();
         state.ready.push(entry);
+
+        // The marker's time stores the LRU order across restarts.
         let now = Timespec {
             tv_sec: 0,
             tv_nsec: UTIME_NOW,
@@ -327,6 +335,7 @@ impl Cache {
                 "{sizes}; use fewer packages, or raise that setting on the host"
             )));
         };
+
         let mut state = self.state();
         let victims = state.victims(others_bytes_max);
         let victims = victims
@@ -335,6 +344,7 @@ impl Cache {
         for victim in victims {
             evicted.push(self.evict(&mut state, victim)?);
         }
+
         fs::write(marker_path(&self.dir, key), bytes.to_le_bytes())?;
         let prefix = Prefix(Arc::new(self.entry_dir(key).join(PREFIX)));
         state.ready.push(Entry {
@@ -342,6 +352,8 @@ impl Cache {
             prefix: prefix.clone(),
             bytes,
         });
+
+        // Deleting files is slow, so release the lock first.
         drop(state);
         for path in evicted.iter() {
             discard(path);
@@ -393,12 +405,14 @@ fn seal(dir: &Path) -> Result<u64, Failure> {
             "a package has replaced the environment's directory",
         ));
     }
+
     for entry in fs::read_dir(dir)? {
         let path = entry?.path();
         if path != prefix {
             remove_tree(&path)?;
         }
     }
+
     let mut bytes = 0_u64;
     let mut linked_inodes = BTreeSet::new();
     let mut opened = Vec::new();
@@ -417,18 +431,22 @@ fn seal(dir: &Path) -> Result<u64, Failure> {
         if is_counted || !(metadata.is_dir() || metadata.is_file()) {
             continue;
         }
+
         // It may also have entries that not even their owner can read.
         let needed_mode = if metadata.is_dir() { 0o500 } else { 0o400 };
         if metadata.mode() & needed_mode != needed_mode {
             fs::set_permissions(&path, Permissions::from_mode(metadata.mode() | needed_mode))?;
             opened.push((path.clone(), metadata.permissions()));
         }
+
         if metadata.is_dir() {
-            fs::read_dir(&path)?
-                .try_for_each(|entry| entry.map(|entry| unvisited.push(entry.path())))?;
+            for entry in fs::read_dir(&path)? {
+                unvisited.push(entry?.path());
+            }
         }
         File::open(&path)?.sync_all()?;
     }
+
     for (path, permissions) in opened.into_iter().rev() {
         fs::set_permissions(path, permissions)?;
     }

@@ -78,6 +78,7 @@ impl Environments {
         if blobs.is_empty() {
             return Err(Failure::invalid("the image has no layers"));
         }
+
         let deadline = Instant::now() + self.unpack_timeout;
         // Files that a later layer deletes count too, so the quota also bounds the work.
         let mut left_bytes = self.cache.quota_bytes();
@@ -89,6 +90,7 @@ impl Environments {
                 .files
                 .get(&blob.hash)
                 .ok_or_else(|| in_layer(Failure::internal("its blob is missing")))?;
+
             let timeout = deadline.saturating_duration_since(Instant::now());
             match self
                 .runner

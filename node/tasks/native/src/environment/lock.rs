@@ -150,6 +150,7 @@ impl PipLock {
             .lines()
             .map(str::trim)
             .filter(|line| !line.is_empty() && !line.starts_with(['#', '-']));
+
         let wheels = lines.map(|line| {
             let mut words = line.split_whitespace();
             let pin = words.next().and_then(|pin| pin.split_once("=="));
@@ -165,6 +166,7 @@ impl PipLock {
                 is_sent: false,
             })
         });
+
         Ok(Self {
             python,
             python_patch_min: 0,

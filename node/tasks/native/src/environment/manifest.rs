@@ -44,8 +44,11 @@ impl Manifest {
     /// Returns `Invalid` for any other file.
     pub fn parse(kind: EnvironmentKind, text: &str) -> Result<Self, Failure> {
         let manifest = Self::parse_any(kind, text)?;
-        let is_package = |line: &str| is_name(line) && !line.contains('/');
-        match manifest.pip.iter().find(|line| !is_package(line)) {
+        match manifest
+            .pip
+            .iter()
+            .find(|line| !is_name(line) || line.contains('/'))
+        {
             Some(line) => Err(Failure::invalid(format!(
                 "cannot use `{line:.200}` in the environment file: a node resolves only packages \
                  from an index; for options, paths and URLs, use `mesh30k run` on Linux, with uv"
@@ -71,10 +74,12 @@ impl Manifest {
                 text.len()
             )));
         }
+
         let joined = text
             .trim_start_matches('\u{feff}')
             .replace("\r\n", "\n")
             .replace("\\\n", " ");
+
         let mut manifest = Self::default();
         let mut section = Section::None;
         for line in joined
@@ -94,6 +99,7 @@ impl Manifest {
                 ))
             })?;
         }
+
         if kind == EnvironmentKind::Conda && !manifest.pip.is_empty() {
             manifest.conda.push("python".to_owned());
         }
@@ -118,6 +124,8 @@ impl Manifest {
             };
             return self.add_flow_list(*section, value.trim());
         };
+
+        // A line that is not indented below `pip:` ends that list.
         if matches!(*section, Section::Pip { indent: parent } if indent <= parent) {
             *section = Section::Conda;
         }
@@ -154,6 +162,7 @@ impl Manifest {
         let is_name = is_name(item);
         let is_address =
             matches!(item.split_once("://"), Some(("http" | "https", _))) && !item.contains('$');
+
         match section {
             Section::Channels if item == "nodefaults" => {}
             Section::Channels if is_name || is_address => self.channels.push(item.to_owned()),

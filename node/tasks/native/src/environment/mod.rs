@@ -115,6 +115,7 @@ impl Environments {
             EnvironmentKind::Python => Manager::Uv,
             EnvironmentKind::Image => return self.check_image(environment).await,
         };
+
         let platform = platform();
         if environment.platform != platform {
             return Err(Failure::declined(format!(
@@ -122,7 +123,10 @@ impl Environments {
                 environment.platform
             )));
         }
-        environment.glibc_minor.map_or(Ok(()), glibc::check)?;
+        if let Some(minor) = environment.glibc_minor {
+            glibc::check(minor)?;
+        }
+
         if self.cache.contains(environment.lock.hash) {
             return Ok(());
         }
@@ -156,17 +160,20 @@ impl Environments {
         trees: TreeSource,
     ) -> Result<Prefix, Failure> {
         self.check(environment).await?;
+
         let key = environment.lock.hash;
         if let Some(known) = self.cache.get(key)
             && let Some(outcome) = known.wait().await
         {
             return outcome;
         }
+
         let lock = read_lock(lock, environment.lock).await?;
         servers::check_channels(
             lock.conda.iter().map(|package| &package.url),
             &self.owner.configuration(),
         )?;
+
         let this = self.clone();
         let wheels = environment.wheels;
         let build = move |dir, lease| async move {
@@ -181,12 +188,14 @@ impl Environments {
                 build::STEP_TIMEOUT,
             )
             .await?;
+
             if let (Some(pip), Some(wheels)) = (&lock.pip, wheels) {
                 // `trees` keeps the wheels in the blob store, so it must live until they are copied.
                 let read = tokio::task::spawn_blocking(move || (trees(&wheels.hash), trees));
                 let (wheels, _trees) = read.await.map_err(io::Error::other)?;
                 build::copy_wheels(&session, pip, &wheels?, this.cache.quota_bytes()).await?;
             }
+
             build::install(&session, &lock).await
         };
         self.cache.get_or_build(key, build).await
@@ -226,6 +235,7 @@ impl Environments {
             .acquire_owned()
             .await
             .map_err(io::Error::other)?;
+
         let this = self.clone();
         // If the client disconnects, the resolution ends, and its own task deletes the directory.
         let (mut client, _waiting) = oneshot::channel::<()>();
@@ -243,11 +253,14 @@ impl Environments {
             let resolving =
                 Box::pin(async { resolve::lock(&session.await?, manifest, python).await });
             let lock = cache::unless(client.closed(), resolving).await;
+
+            // The tools must have ended before their directory is deleted.
             leases.closed().await;
             cache::remove(dir).await?;
             drop(permit);
             lock.ok_or_else(|| Failure::unavailable("the client has left"))?
         });
+
         let lock = resolution.await.map_err(io::Error::other)??;
         Ok(Resolved {
             platform: platform(),

@@ -141,6 +141,7 @@ impl Owner {
             env.entry("UV_INDEX_URL".to_owned())
                 .or_insert_with(|| index.clone());
         }
+
         let mut files = Vec::new();
         for (name, places) in FILES {
             let named = self.variables.get(name).map(PathBuf::from);
@@ -219,20 +220,22 @@ fn behind_shims(dir: &Path) -> Vec<PathBuf> {
 /// Removes the user, the password, the query and a conda token (`/t/TOKEN`) from each URL in
 /// `text`.
 pub fn without_credentials(text: &str) -> String {
-    let clean = |word: &str| {
-        let (url, space) = word.split_at(word.trim_end().len());
-        let Some((scheme, address)) = url.split_once("://") else {
-            return word.to_owned();
-        };
-        let address = address.rsplit_once('@').map_or(address, |(_, rest)| rest);
-        let address = address.split_once('?').map_or(address, |(start, _)| start);
-        let Some((server, secret)) = address.split_once("/t/") else {
-            return format!("{scheme}://{address}{space}");
-        };
-        let path = secret.trim_start_matches(|letter| letter != '/');
-        format!("{scheme}://{server}{path}{space}")
-    };
     text.split_inclusive(char::is_whitespace)
-        .map(clean)
+        .map(word_without_credentials)
         .collect()
+}
+
+fn word_without_credentials(word: &str) -> String {
+    let (url, space) = word.split_at(word.trim_end().len());
+    let Some((scheme, address)) = url.split_once("://") else {
+        return word.to_owned();
+    };
+
+    let address = address.rsplit_once('@').map_or(address, |(_, rest)| rest);
+    let address = address.split_once('?').map_or(address, |(start, _)| start);
+    let Some((server, secret)) = address.split_once("/t/") else {
+        return format!("{scheme}://{address}{space}");
+    };
+    let path = secret.trim_start_matches(|letter| letter != '/');
+    format!("{scheme}://{server}{path}{space}")
 }

@@ -111,10 +111,12 @@ pub(super) async fn lock(
             pip: Some(solve_pip(session, &manifest, python, &CondaSolution::default()).await?),
         });
     }
+
     manifest
         .conda
         .extend(python.map(|version| format!("python={version}")));
     let conda = solve_conda(session, &manifest).await?;
+
     let mut pip = None;
     if !manifest.pip.is_empty() {
         let python = conda
@@ -149,8 +151,10 @@ pub(super) async fn solve_conda(
         .chain(default_channel);
     args.extend(manifest.conda.iter().map(String::as_str));
     args.extend(channels.flat_map(|channel| ["--channel", channel]));
+
     let mut output = session.online(Manager::Micromamba, &args).await?;
     let has_succeeded = output.exit == Exit::Code(0);
+
     let code = match serde_json::from_slice(&output.stdout) {
         Ok(Solution {
             actions: Some(actions),
@@ -192,10 +196,12 @@ async fn solve_pip(
     session
         .write("requirements.in", &manifest.pip.join("\n"))
         .await?;
+
     // uv needs an interpreter, but it can resolve for another version.
     let interpreter = session
         .trusted_python(&system_python().unwrap_or(python).to_string(), "./python")
         .await?;
+
     let version = python.to_string();
     let mut args = vec![
         "pip",
@@ -208,6 +214,7 @@ async fn solve_pip(
     args.extend((!conda.constraints.is_empty()).then_some("--constraint=constraints.txt"));
     let output = session.online(Manager::Uv, &args).await?;
     let compiled = uv_stdout(&output).map_err(|failure| failure.context(CONTEXT))?;
+
     let mut lock = PipLock::of_compiled(python, &compiled)?;
     lock.wheels
         .retain(|wheel| !conda.provided.contains(&wheel.name));

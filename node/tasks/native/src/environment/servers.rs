@@ -44,6 +44,7 @@ pub(super) fn check_channels<'a>(
         name.starts_with("CONDA") || name.starts_with("MAMBA")
     })?;
     allowed.extend(in_text(STANDARD_CHANNELS));
+
     let is_allowed =
         |url: &str| is_unambiguous(url) && of_url(url).is_some_and(|it| allowed.contains(&it));
     match urls.find(|url| !is_allowed(url)) {

@@ -87,6 +87,7 @@ impl Session {
             configuration.files.extend_from_slice(paths);
             configuration.files.retain(|path| path.exists());
         }
+
         let tool = self.tool(program, args, configuration);
         Box::pin(self.runner.run_tool(Tool {
             needs_network: true,
@@ -127,6 +128,7 @@ impl Session {
         if let Some(path) = system_program(&format!("python{version}")) {
             return Ok(path.display().to_string());
         }
+
         let is_range = !version.starts_with(|first: char| first.is_ascii_digit());
         let package = format!("python{}{version}", if is_range { "" } else { "=" });
         let args = [
@@ -141,6 +143,7 @@ impl Session {
         ];
         let installed = self.download(Manager::Micromamba, &args).await;
         installed.map_err(|failure| failure.context(format!("cannot install Python {version}")))?;
+
         // Both record the address of the owner's mirror.
         cache::remove(self.dir.join(place).join("conda-meta")).await?;
         cache::remove(self.dir.join(PACKAGES)).await?;
@@ -152,6 +155,7 @@ impl Session {
             mut env,
             files: readable,
         } = configuration;
+
         let inside = |name| self.dir.join(name).display().to_string();
         let fixed = [
             ("HOME", inside(HOME)),
@@ -165,6 +169,7 @@ impl Session {
             ("NO_COLOR", "1".to_owned()),
         ];
         env.extend(fixed.map(|(name, value)| (name.to_owned(), value)));
+
         Tool {
             program,
             args: args.iter().copied().map(Into::into).collect(),
@@ -219,10 +224,12 @@ pub(super) fn tool_failure(code: FailureCode, manager: Manager, output: &ToolOut
         }
         other => other.to_string(),
     };
+
     let mut stderr = without_credentials(&String::from_utf8_lossy(&output.stderr));
     stderr.retain(|letter| letter == '\n' || !is_unprintable(letter));
     let tail =
         stderr.split_off(stderr.ceil_char_boundary(stderr.len().saturating_sub(TAIL_BYTES_MAX)));
+
     Failure::new(
         code,
         format!("{} {ending}\n{tail}", manager.name()).trim_end(),

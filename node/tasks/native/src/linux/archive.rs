@@ -54,6 +54,7 @@ pub(super) fn write(
     for path in changes::temporary_files(workspace) {
         selection.omit(&path, Omission::Temporary);
     }
+
     let touched = workspace.touched_inputs();
     let work = if touched.is_empty() {
         None
@@ -62,6 +63,7 @@ pub(super) fn write(
             grant_access(&workspace.dir.work())?;
         }
         let work = workspace.open()?;
+
         let search = Search {
             workspace,
             outputs: launch.outputs,
@@ -70,6 +72,7 @@ pub(super) fn write(
             below: "".as_ref(),
         };
         search.run(&work, &mut |path, change| selection.add(path, change))?;
+
         let is_below_out = launch.outputs == Outputs::OutDir && !selection.index.files.is_empty();
         Some(if is_below_out {
             work.directory(OUT_DIR.as_ref()).map_err(io::Error::from)?
@@ -146,6 +149,7 @@ impl Selection {
             ));
             return Ok(());
         }
+
         let returns_all = self.outputs != Outputs::OutDir;
         let added = match (change, if returns_all { Some(path) } else { below_out }) {
             (Change::Omitted(Omission::Deleted), _) => Err(Omission::Deleted),
@@ -160,8 +164,10 @@ impl Selection {
                 self.add_file(name, &metadata, hole_bytes(&file, &metadata)?)
             }
         };
+
         let Err(omission) = added else { return Ok(()) };
         self.omit(path, omission);
+
         // A part fails if it loses content that is meant as a result. Any other file may be scratch
         // data.
         match omission {
@@ -186,6 +192,8 @@ impl Selection {
         hole_bytes: u64,
     ) -> Result<(), Omission> {
         let is_executable = metadata.mode() & libc::S_IXUSR != 0;
+
+        // Take from the budgets only when the file fits all of them.
         let hole_bytes_left = self
             .hole_bytes_left
             .checked_sub(hole_bytes)
@@ -195,12 +203,13 @@ impl Selection {
             .checked_sub(metadata.len())
             .ok_or(Omission::TooLarge)?;
         self.reserve_entry(name, if is_executable { name.len() } else { 0 })?;
+
         self.hole_bytes_left = hole_bytes_left;
         self.bytes_left = bytes_left;
         self.index.files.insert(name.to_owned(), metadata.len());
-        self.index
-            .executables
-            .extend(is_executable.then(|| name.to_owned()));
+        if is_executable {
+            self.index.executables.insert(name.to_owned());
+        }
         Ok(())
     }
 

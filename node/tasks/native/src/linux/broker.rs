@@ -122,30 +122,9 @@ impl Broker {
         let caller = &Caller { thread: call.pid };
         let [first, second, third, fourth, ..] = call.data.args;
         let descriptor = first as RawFd;
-        let own = |base, pointer, flags: u64| {
-            let path = if pointer == 0 {
-                PathBuf::new()
-            } else {
-                caller.read_path(pointer)?
-            };
-            let follows = flags & libc::AT_SYMLINK_NOFOLLOW as u64 == 0;
-            self.check_own(caller.resolve(
-                base,
-                &path,
-                if follows {
-                    OFlags::empty()
-                } else {
-                    OFlags::NOFOLLOW
-                },
-            )?)
-        };
-        let shared = |pointer| {
-            let path = caller
-                .read_path(pointer)
-                .ok()
-                .filter(|path| path.parent() == Some(Path::new("/dev/shm")))?;
-            Some(self.shared_memory.join(path.file_name()?))
-        };
+        let own = |base, pointer, flags| self.own_file(caller, base, pointer, flags);
+        let shared = |pointer| self.shared_path(caller, pointer);
+
         match libc::c_long::from(call.data.nr) {
             libc::SYS_connect => self.connect(call.id, caller, descriptor, second, third as u32),
             libc::SYS_listen => self.listen(caller.duplicate(descriptor)?, second as libc::c_int),
@@ -175,6 +154,38 @@ impl Broker {
         }
     }
 
+    /// Opens the file that an `*at` call names, if it is the job's own. A null `pointer` means the
+    /// descriptor `base` itself.
+    fn own_file(
+        &self,
+        caller: &Caller,
+        base: RawFd,
+        pointer: u64,
+        flags: u64,
+    ) -> io::Result<OwnedFd> {
+        let path = if pointer == 0 {
+            PathBuf::new()
+        } else {
+            caller.read_path(pointer)?
+        };
+        let follows_links = flags & libc::AT_SYMLINK_NOFOLLOW as u64 == 0;
+        let open_flags = if follows_links {
+            OFlags::empty()
+        } else {
+            OFlags::NOFOLLOW
+        };
+        self.check_own(caller.resolve(base, &path, open_flags)?)
+    }
+
+    /// Maps a path in `/dev/shm` to the job's own directory. Returns `None` for any other path.
+    fn shared_path(&self, caller: &Caller, pointer: u64) -> Option<PathBuf> {
+        let path = caller
+            .read_path(pointer)
+            .ok()
+            .filter(|path| path.parent() == Some(Path::new("/dev/shm")))?;
+        Some(self.shared_memory.join(path.file_name()?))
+    }
+
     fn check_own(&self, file: OwnedFd) -> io::Result<OwnedFd> {
         let path = fs::read_link(sys::path_of(&file))?;
         if self.own_dirs.iter().any(|dir| path.starts_with(dir)) {
@@ -193,6 +204,7 @@ impl Broker {
             listen(&socket, backlog)?;
             return Ok(Verdict::Done);
         }
+
         let copy = TcpStream::from(socket.try_clone()?);
         // A Unix socket has no port.
         let port = || copy.local_addr().map_or(0, |address| address.port());
@@ -203,9 +215,11 @@ impl Broker {
                 network::check_listening_port(&self.access, self.init, port)
             }
         };
+
         let checked_port = port();
         check(checked_port)?;
         listen(&socket, backlog)?;
+
         // Another thread of the job may have bound the socket meanwhile.
         if port() != checked_port
             && let Err(error) = check(port())
@@ -224,9 +238,12 @@ impl Broker {
         pointer: u64,
         length: u32,
     ) -> io::Result<Verdict> {
+        // The broker checks and connects with its own copy of the address, which the job cannot
+        // change.
         let mut address = vec![0; size_of::<libc::sockaddr_storage>().min(length as usize)];
         caller.read(pointer, &mut address)?;
         let mut socket = caller.duplicate(descriptor)?;
+
         let route = match (&self.router, ip_address(&address)?) {
             (Some(router), Some(destination)) if router.is_inside(&socket)? => {
                 Some((Arc::clone(router), router.route(&socket, destination)?))
@@ -257,10 +274,12 @@ impl Broker {
             }
             None => self.check_address(caller, &socket, &address)?,
         };
+
         // If the caller has died, its ID may belong to another process by now.
         if !self.listener.is_waiting(id) {
             return Err(Errno::SRCH.into());
         }
+
         let may_block = !rustix::fs::fcntl_getfl(&socket)?.contains(OFlags::NONBLOCK);
         let connect = move || {
             if let Some(file) = &socket_file {
@@ -309,6 +328,7 @@ impl Broker {
             }
             return Ok(None);
         }
+
         match family_of(address)? {
             libc::AF_UNSPEC => Ok(None),
             libc::AF_UNIX => {
@@ -373,6 +393,7 @@ fn change_times(file: &OwnedFd, caller: &Caller, pointer: u64) -> io::Result<Ver
         let [tv_sec, tv_nsec] = fields.map(i64::from_ne_bytes);
         Ok(Timespec { tv_sec, tv_nsec })
     };
+
     let times = Timestamps {
         last_access: time(0)?,
         last_modification: time(size_of::<Timespec>() as u64)?,

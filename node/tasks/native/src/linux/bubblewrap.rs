@@ -84,6 +84,7 @@ impl Options {
                 .map(|rank| format!("{} {}\n", rank_address(rank), rank_name(rank)));
             self.prepend("/etc/hosts", &lines.collect::<String>())?;
         }
+
         let ids = if has_own_user {
             format!("{NOBODY}:{NOBODY}")
         } else {
@@ -119,10 +120,12 @@ impl Options {
             Some(switch) if !SYSTEM_DIRS.map(Path::new).contains(&path) => switch.stage(path),
             _ => path.to_owned(),
         };
+
         let dir = PartDir(source(&launch.dir));
         for temp_dir in TEMP_DIRS {
             self.add("--bind", &[&dir.temp(), &temp_dir]);
         }
+
         // To create `/dev` itself, `bwrap` would nest two user namespaces, and init could not mount
         // in the job's own.
         self.add("--tmpfs", &[&"/dev"]);
@@ -137,6 +140,7 @@ impl Options {
         for device in &launch.access.devices {
             self.add("--dev-bind", &[&device.0, &device.0]);
         }
+
         let mut in_memory = vec![Path::new("/dev"), Path::new("/")];
         for (path, rule) in &exposure.0 {
             match rule {
@@ -150,9 +154,11 @@ impl Options {
                 Rule::Hide => self.add("--ro-bind", &[&"/dev/null", path]),
             }
         }
+
         for link in launch.data_sets() {
             self.add("--ro-bind", &[&source(&link.target), &link.mount_point()]);
         }
+
         match &launch.image {
             Some(ImageUse::Run { root, .. }) => {
                 self.add("--ro-bind", &[&source(root), &image::SOURCE_DIR]);
@@ -163,9 +169,11 @@ impl Options {
             }
             None => {}
         }
+
         self.add("--proc", &[&"/proc"]);
         self.add("--bind", &[&dir.work(), &WORK_DIR]);
         self.add("--dir", &[&work_dir]);
+
         // A writable tmpfs would hold memory that we do not measure.
         for path in in_memory {
             self.add("--remount-ro", &[&path]);
@@ -178,6 +186,7 @@ impl Bubblewrap {
     pub(super) fn start(launch: &Launch, exposure: &Exposure, work_dir: &Path) -> io::Result<Self> {
         let mut switch = UserSwitch::of(launch);
         let mut options = Options::default();
+
         for flag in [
             "--unshare-all",
             "--unshare-user",
@@ -194,6 +203,7 @@ impl Bubblewrap {
             options.add("--uid", &[&NOBODY]);
             options.add("--gid", &[&NOBODY]);
         }
+
         options.add_mounts(launch, exposure, work_dir, switch.as_mut());
         if !launch.connectivity.is_none() {
             options.add_names(launch, switch.is_some())?;
@@ -207,6 +217,7 @@ impl Bubblewrap {
             .find(|path| path.is_absolute());
         let program =
             program.ok_or_else(|| io::Error::new(ErrorKind::NotFound, "bwrap is not installed"))?;
+
         let mut command = Command::new(program);
         command
             .env_clear()
@@ -222,16 +233,14 @@ impl Bubblewrap {
         if let Some(switch) = switch {
             sys::before_exec(&mut command, move || switch.apply());
         }
+
+        // The placeholder writes a byte once it runs inside the namespaces.
         let mut child = command.spawn()?;
-        if child
-            .stdout
-            .as_mut()
-            .ok_or(ErrorKind::BrokenPipe)?
-            .read(&mut [0])?
-            > 0
-        {
+        let stdout = child.stdout.as_mut().ok_or(ErrorKind::BrokenPipe)?;
+        if stdout.read(&mut [0])? > 0 {
             return Ok(Self(child));
         }
+
         // A security module can deny `bwrap` even the error message.
         let output = child.wait_with_output()?;
         Err(io::Error::other(
@@ -245,15 +254,18 @@ impl Bubblewrap {
     /// Runs in the helper's child. Enters the namespaces, and returns in the first process of a new
     /// PID namespace, with the counter of that.
     pub(super) fn enter(&self, launch: &Launch, work_dir: &Path) -> io::Result<Option<PidCounter>> {
-        UserSwitch::of(launch)
-            .iter()
-            .try_for_each(UserSwitch::change_user)?;
+        if let Some(switch) = UserSwitch::of(launch) {
+            switch.change_user()?;
+        }
+
         let placeholder = processes::children(self.0.id().cast_signed())
             .pop()
             .ok_or(ErrorKind::NotFound)?;
         let kinds = ["user", "mnt", "ipc", "uts"]
             .into_iter()
             .chain(launch.has_own_network().then_some("net"));
+
+        // Open all namespaces first, because entering the mount namespace changes `/proc`.
         let namespaces = kinds.map(|kind| File::open(format!("/proc/{placeholder}/ns/{kind}")));
         for namespace in namespaces.collect::<io::Result<Vec<_>>>()? {
             move_into_link_name_space(namespace.as_fd(), None)?;
@@ -262,12 +274,16 @@ impl Bubblewrap {
         {
             interface::create(launch)?;
         }
+
         // A kernel without cgroup namespaces only shows the job the name of its cgroup.
         drop(sys::unshare(libc::CLONE_NEWCGROUP));
+
+        // Only a child enters the new PID namespace, so fork and let the parent exit.
         sys::unshare(libc::CLONE_NEWPID)?;
         if sys::fork()?.is_some() {
             sys::exit(0);
         }
+
         sys::mount("proc", "/proc", c"proc", PROC_FLAGS, "")?;
         let counter = PidCounter::open();
         mount_kernel_files(!launch.access.devices.is_empty())?;
@@ -277,6 +293,7 @@ impl Bubblewrap {
         if let Some(ImageUse::Run { drivers, .. }) = &launch.image {
             image::change_root(launch, drivers, work_dir)?;
         }
+
         sys::drop_bounding_set()?;
         disable_capabilities()?;
         Ok(counter)
@@ -341,6 +358,7 @@ pub(super) fn has_lingering_sockets() -> io::Result<bool> {
     if counts.starts_with("sockets: used 0\n") && counts.contains(" tw 0 ") {
         return Ok(false);
     }
+
     // A netlink socket is freed a few milliseconds after its last use, but has no address.
     counts.extend(processes::read("/proc/self/net/sockstat6"));
     let has_tcp = ["TCP: inuse", "TCP6: inuse"]

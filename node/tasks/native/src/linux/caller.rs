@@ -89,12 +89,14 @@ impl Caller {
                 Mode::empty(),
             )?);
         }
+
         let start = if path.is_absolute() {
             PathBuf::new()
         } else {
             fs::read_link(self.descriptor_entry(base))?
         };
         let root = rustix::fs::open(self.entry("root"), HANDLE, Mode::empty())?;
+
         loop {
             match rustix::fs::openat2(
                 &root,

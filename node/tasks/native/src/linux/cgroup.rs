@@ -28,6 +28,7 @@ pub(super) fn delegated(node: Pid) -> Option<HostPath> {
     if dir.ends_with(NODE_LEAF) {
         dir.pop();
     }
+
     let is_marked = |name| rustix::fs::getxattr(&dir, name, &mut [0_u8; 1]).is_ok();
     let is_delegated = env::var_os(DELEGATED_VARIABLE).is_some()
         || is_marked("user.delegate")
@@ -43,6 +44,8 @@ pub(super) fn delegated(node: Pid) -> Option<HostPath> {
     if !(has_memory && is_delegated && members.lines().all(is_ours)) {
         return None;
     }
+
+    // A cgroup that enables controllers for its children must have no processes of its own.
     let leaf = dir.join(NODE_LEAF);
     fs::create_dir_all(&leaf).ok()?;
     (0..MOVE_ATTEMPTS).find_map(|_| enable_controllers(&dir, &leaf).ok())?;
@@ -75,6 +78,7 @@ impl Cgroup {
             fs::remove_dir(&cgroup.0)?;
         }
         fs::create_dir(&cgroup.0)?;
+
         fs::write(cgroup.0.join("memory.max"), memory_bytes.to_string())?;
         let kills_all = if is_interactive { "0" } else { "1" };
         fs::write(cgroup.0.join("memory.oom.group"), kills_all)?;

@@ -103,6 +103,7 @@ impl<'a> Search<'a> {
         if names.is_empty() && !self.workspace.has_input(parent) {
             report(parent, Change::EmptyDirectory)?;
         }
+
         names.sort_by_key(|name| name != OUT_DIR);
         let skips_caches =
             self.outputs == Outputs::Project || !Path::new(parent).starts_with(OUT_DIR);
@@ -119,6 +120,7 @@ impl<'a> Search<'a> {
                 )?;
                 continue;
             };
+
             let input = self.touched.remove(path);
             let is_skipped = match input {
                 Some(_) => false,
@@ -128,6 +130,7 @@ impl<'a> Search<'a> {
             if is_skipped {
                 continue;
             }
+
             let entry = if self.is_running {
                 dir.entry(name.as_ref())
             } else {
@@ -242,6 +245,7 @@ pub(super) fn temporary_files(workspace: &Workspace) -> Vec<String> {
         let Ok(children) = fs::read_dir(workspace.dir.temp().join(&parent)) else {
             continue;
         };
+
         for child in children.flatten().take(entries_left) {
             entries_left -= 1;
             let path = parent.join(child.file_name());

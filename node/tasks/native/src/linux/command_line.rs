@@ -22,12 +22,14 @@ pub(crate) fn hide(mut is_secret: impl FnMut(&OsStr) -> bool) -> io::Result<()> 
             let address = start_address()? + offset;
             let mut bytes = vec![0; argument.len()];
             memory.read_exact_at(&mut bytes, address)?;
+
             // A loader or an emulator may have put its own arguments first.
             if bytes != argument.as_encoded_bytes() {
                 return Err(io::Error::other(
                     "the arguments are not where the kernel reports them",
                 ));
             }
+
             bytes.fill(b'x');
             memory.write_all_at(&bytes, address)?;
         }

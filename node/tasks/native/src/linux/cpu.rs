@@ -37,6 +37,7 @@ impl Cores {
             .chain(0..current)
             .filter(|core| allowed.is_set(*core));
         let mut unused: Vec<_> = candidates.take(allowed.count() as usize).collect();
+
         let mut set = CpuSet::new();
         let mut locks = Vec::new();
         let wanted = count.max(1) as usize;
@@ -53,10 +54,11 @@ impl Cores {
             }
             unused.retain(|core| !set.is_set(*core));
         }
-        unused
-            .into_iter()
-            .take(wanted - locks.len())
-            .for_each(|core| set.set(core));
+
+        // If too few locks were free, share cores with other parts.
+        for core in unused.into_iter().take(wanted - locks.len()) {
+            set.set(core);
+        }
         Ok(Self { set, _locks: locks })
     }
 }

@@ -80,6 +80,7 @@ pub(super) fn shortage(launch: &Launch, path: &Path, bytes: u64) -> io::Result<O
             failure,
         }));
     }
+
     let free_bytes = disk.f_bavail.saturating_mul(disk.f_frsize);
     let reserve_bytes =
         RESERVE_BYTES_MAX.min(disk.f_blocks.saturating_mul(disk.f_frsize) / 100 * RESERVE_PERCENT);
@@ -92,6 +93,7 @@ pub(super) fn shortage(launch: &Launch, path: &Path, bytes: u64) -> io::Result<O
         EXHAUSTED_BYTES.. => Level::Critical,
         _ => Level::Exhausted,
     };
+
     let failure = Failure::failed(format!(
         "the host's disk is full: {} MiB are free, but the part and the node's reserve need {} \
          MiB; free some space there, or write less",
@@ -231,11 +233,13 @@ impl Walk {
             Some(parent) => rustix::fs::openat(&*parent, name, flags, Mode::empty())?,
             None => rustix::fs::openat(CWD, name, flags, Mode::empty())?,
         });
+
         let mode = Mode::from_raw_mode(rustix::fs::fstat(&*handle)?.st_mode);
         let needed = Mode::RUSR | Mode::XUSR;
         if !mode.contains(needed) {
             rustix::fs::chmod(sys::path_of(&handle), mode | needed)?;
         }
+
         for entry in fs::read_dir(sys::path_of(&handle))? {
             let entry = entry?;
             match entry.metadata() {

@@ -54,6 +54,7 @@ impl Exposure {
     ) -> io::Result<Self> {
         let has_own_user = own_user.is_some();
         let mut rules = BTreeMap::new();
+
         secrets.refresh(sys::time(ClockId::Monotonic));
         let restricted = secrets.restricted.iter().filter(|_| !has_own_user);
         for path in secrets
@@ -86,6 +87,7 @@ impl Exposure {
         {
             grant(&mut rules, path, Rule::Read)?;
         }
+
         for dir in access.private.iter().filter(|dir| dir.is_dir()) {
             // bubblewrap cannot mount below a directory that the job's user cannot enter, so it
             // hides that one.
@@ -102,10 +104,10 @@ impl Exposure {
                 .last();
             rules.insert(closed_parent.unwrap_or(dir).canonicalize()?, Rule::Hide);
         }
-        access
-            .writable
-            .iter()
-            .try_for_each(|path| grant(&mut rules, path, Rule::Write))?;
+
+        for path in &access.writable {
+            grant(&mut rules, path, Rule::Write)?;
+        }
         Ok(Self::simplified(rules))
     }
 
@@ -188,6 +190,7 @@ impl Secrets {
                 continue;
             };
             let path = entry.path();
+
             let access = if metadata.is_dir() {
                 rustix::fs::Access::EXEC_OK
             } else {
@@ -195,6 +198,7 @@ impl Secrets {
             };
             // The flags of `access` equal the permission bits for other users.
             let is_public = metadata.mode() & access.bits() != 0;
+
             if !metadata.is_dir() && !metadata.is_file() {
                 self.special.push(path);
             } else if !is_public && rustix::fs::access(&path, access).is_ok() {

@@ -59,10 +59,12 @@ impl Hold {
             channel.send(&Reply::Ready)?;
             self.is_ready = true;
         }
+
         let is_near = |at: &BootTimeUs| self.is_ready && at.remaining() <= COUNTDOWN;
         let Some(at) = channel.wanted.start_at.filter(is_near) else {
             return Ok(Step::Waiting(self));
         };
+
         // After the start time, the node sends only suspensions and stops, so any request cancels
         // the start.
         let started = match self.start(Window::opening_at(at), channel.requests.as_fd()) {
@@ -71,6 +73,7 @@ impl Hold {
             Err(LaunchError::Cancelled) => return Err(suspended()),
             Err(error) => return Err(not_started(&error)),
         };
+
         std::thread::sleep(QUIET_TIME);
         let ran = Duration::from_micros(BootTimeUs::now().since_us(started).unsigned_abs());
         channel.send(&Reply::Started { boot_us: started.0 })?;

@@ -54,6 +54,7 @@ impl IdleTimer {
             self.window_start = now;
             self.window_start_cpu_us = cpu_us;
         }
+
         let left = self
             .timeout
             .saturating_sub(now.saturating_sub(self.used_at));

@@ -319,6 +319,7 @@ impl Server<'_> {
                 break status;
             }
         };
+
         // The shells end with the program, as if their terminals had closed.
         for shell in self.shells.keys().copied().filter_map(Pid::from_raw) {
             _ = process::kill_process_group(shell, Signal::HUP);
@@ -328,6 +329,8 @@ impl Server<'_> {
         } else {
             Exit::Code(CANNOT_EXECUTE)
         };
+
+        // If processes remain, report the program's exit first, and then wait for them.
         let mut should_block = false;
         loop {
             match sys::reap(should_block)? {
@@ -345,6 +348,7 @@ impl Server<'_> {
                 Children::None => break,
             }
         }
+
         let is_clean = !self.launch.has_own_network()
             || bubblewrap::has_lingering_sockets().is_ok_and(|has_any| !has_any);
         Ok(Report::Ended {
@@ -376,6 +380,7 @@ impl Server<'_> {
         ];
         retry_on_intr(|| poll(&mut events, None))?;
         let [has_signal, has_order] = events.map(|event| event.revents().contains(PollFlags::IN));
+
         if has_signal {
             rustix::io::read(
                 &self.child_signals,
@@ -469,11 +474,14 @@ impl Server<'_> {
         if let Some(ImageUse::Unpack { bytes_max, .. }) = self.launch.image {
             return Ok((image::start_unpacker(self.launch, bytes_max, files)?, true));
         }
+
         let name = String::from_utf8_lossy(command.args.first().ok_or(ErrorKind::InvalidInput)?)
             .into_owned();
         let path = CString::new(command.path.as_os_str().as_bytes())?;
         let args = Words::new(command.args.clone())?;
         let env = Words::new(command.env.clone())?;
+
+        // This runs in the child, which shares the memory of this process until `exec`.
         let prepare = || {
             sys::unblock_sigchld()?;
             match session {
@@ -503,6 +511,7 @@ impl Server<'_> {
                 .zip(0..)
                 .try_for_each(|(file, number)| sys::install_descriptor(file, number))
         };
+
         let mut is_prepared = false;
         let mut start = || match prepare() {
             Ok(()) => {

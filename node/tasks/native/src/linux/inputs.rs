@@ -116,6 +116,7 @@ pub(super) fn merge(
             let path = format!("{}/{path}", mount.path)
                 .trim_matches('/')
                 .to_owned();
+
             let names = new_parents(&previous, &path).chain([path.as_str()]);
             bytes += names
                 .map(|name| MERGED_ENTRY_BYTES + name.len())
@@ -129,13 +130,16 @@ pub(super) fn merge(
                      is {MERGED_BYTES_MAX}; mount fewer files, or use shorter paths"
                 )));
             }
+
             previous.clone_from(&path);
             entries.insert(path, (entry, mount.tree.hash));
         }
     }
+
     entries.retain(|path, _| {
         !path.is_empty() && (outputs == Outputs::Project || !Path::new(path).starts_with(OUT_DIR))
     });
+
     // This checks that every path stays below the working directory, and that none lies below a
     // file or a link.
     Tree::new(

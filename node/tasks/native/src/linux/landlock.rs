@@ -177,9 +177,11 @@ fn expose(
             "it needs Linux 6.2 with Landlock enabled",
         ));
     }
+
     let read = AccessFs::from_read(VERSION);
     let hidden: Vec<_> = exposure.paths(Rule::Hide).collect();
     let mut ruleset = deny_all(base).map_err(io::Error::other)?;
+
     for path in exposure.paths(Rule::Read).chain(KERNEL_DIRS.map(Path::new)) {
         allow_except(&mut ruleset, path, read, &hidden)?;
     }

@@ -106,10 +106,12 @@ impl Memfds {
         if memfds.len() >= MEMFDS_MAX {
             return Err(Errno::MFILE.into());
         }
+
         let original = rustix::fs::memfd_create(
             c"job",
             MemfdFlags::from_bits_retain(flags) | MemfdFlags::CLOEXEC,
         )?;
+
         // The kernel does not count the original among the users of the file.
         let open = |mode| {
             rustix::fs::open(
@@ -153,6 +155,7 @@ impl Unnamed {
         let listings = processes
             .iter()
             .filter_map(|process| fs::read_dir(process.entry("fd")).ok());
+
         for link in listings
             .flatten()
             .flatten()
@@ -163,6 +166,7 @@ impl Unnamed {
             if !file.is_file() || file.nlink() > 0 || !seen.insert((file.dev(), file.ino())) {
                 continue;
             }
+
             let Ok(name) = link.read_link() else { continue };
             if name.to_string_lossy().starts_with("/memfd:")
                 || name.parent().is_some_and(|dir| dir.ends_with("shm"))

@@ -72,11 +72,13 @@ pub(crate) fn serve() -> io::Result<()> {
     if sys::fork()?.is_some() {
         return guard();
     }
+
     become_reaper()?;
     process::umask(Mode::WGRP | Mode::WOTH);
     rustix::thread::set_name(c"native-helper")?;
     let mut channel = Channel::open()?;
     let mut host = Host::new(process::getrlimit(Resource::Nofile));
+
     // The broker holds a descriptor for each of the job's memfds. If this fails, the job gets fewer
     // of them.
     _ = process::setrlimit(
@@ -86,6 +88,7 @@ pub(crate) fn serve() -> io::Result<()> {
             ..host.descriptors
         },
     );
+
     let mut idle: Option<Sandbox> = None;
     loop {
         if idle.is_some() && !sys::is_readable(&channel.requests, SANDBOX_IDLE_TIMEOUT)? {
@@ -95,6 +98,7 @@ pub(crate) fn serve() -> io::Result<()> {
             remove(idle);
             return Ok(());
         };
+
         match request {
             Request::Inspect => {
                 let cgroup = node.and_then(cgroup::delegated);
@@ -107,7 +111,12 @@ pub(crate) fn serve() -> io::Result<()> {
             Request::Run(launch) => {
                 channel.start_part();
                 remove(idle.take_if(|sandbox| !sandbox.suits(&launch)));
-                let outcome = match idle.take().map_or_else(|| Sandbox::create(&launch), Ok) {
+                let sandbox = match idle.take() {
+                    Some(sandbox) => Ok(sandbox),
+                    None => Sandbox::create(&launch),
+                };
+
+                let outcome = match sandbox {
                     Ok(mut sandbox) => {
                         let outcome = sandbox.run(&launch, &mut channel, &mut host);
                         idle = Some(sandbox);

@@ -45,6 +45,7 @@ impl Process {
                 .map(|it| field(*it)?.parse::<u64>().ok())
                 .sum::<Option<u64>>()
         };
+
         Some(Self {
             pid,
             parent: field(4)?.parse().ok()?,
@@ -190,6 +191,7 @@ pub(super) fn terminate_all(root: Pid) -> bool {
     let groups = groups
         .into_iter()
         .filter(|group| *group > 1 && *group != getpid().as_raw_pid());
+
     let mut has_signalled = false;
     for group in groups.filter_map(Pid::from_raw) {
         has_signalled |= kill_process_group(group, Signal::TERM).is_ok();
@@ -210,6 +212,7 @@ pub(super) struct Worker {
 /// A pool or a data loader raises an error when it loses a worker, even in the middle of a save.
 pub(super) fn terminate_except_workers(root: Pid) -> Vec<Worker> {
     let program = |pid: i32| fs::read_link(format!("/proc/{pid}/exe")).ok();
+
     let mut workers: Vec<Worker> = Vec::new();
     let mut others = Vec::new();
     for Process { pid, parent, .. } in list(root) {
@@ -221,6 +224,7 @@ pub(super) fn terminate_except_workers(root: Pid) -> Vec<Worker> {
             others.extend(Pid::from_raw(pid));
         }
     }
+
     for pid in others {
         _ = kill_process(pid, Signal::TERM);
     }

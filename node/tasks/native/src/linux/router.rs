@@ -64,6 +64,7 @@ impl Router {
         if is_stream && getpeername(socket).is_ok() {
             return Ok(Route::Sandbox);
         }
+
         if let SocketAddr::V4(address) = destination {
             let is_gateway = self.connectivity.has_models && address == GATEWAY;
             let is_other_rank = self
@@ -74,6 +75,7 @@ impl Router {
                 return Ok(Route::Tunnel(address));
             }
         }
+
         let is_inside = match destination.ip() {
             IpAddr::V4(address) if is_in_subnet(address) => true,
             // The host's resolver often listens on loopback.
@@ -112,6 +114,7 @@ pub(super) fn host_socket_like(original: &OwnedFd) -> io::Result<OwnedFd> {
         SocketFlags::CLOEXEC,
         None,
     )?;
+
     fcntl_setfl(&socket, fcntl_getfl(original)?)?;
     for direction in [sockopt::Timeout::Recv, sockopt::Timeout::Send] {
         sockopt::set_socket_timeout(

@@ -92,6 +92,8 @@ impl Sandbox {
         // The part has written nothing yet, so it may wait for space.
         disk::check_room(launch, &launch.dir, 0)
             .map_err(|full| Failure::unavailable(full.detail))?;
+
+        // The parts of a task share one init process, for as long as it stays usable.
         if !self.init.as_ref().is_some_and(Init::is_usable) {
             self.end_init()?;
         }
@@ -110,6 +112,7 @@ impl Sandbox {
                 self.init.insert(init)
             }
         };
+
         let workspace = &mut self.workspace;
         workspace.fill(launch, channel)?;
         let meter = workspace.meter(launch)?;
@@ -125,6 +128,7 @@ impl Sandbox {
             ranking: &self.ranking,
             checkpointer: checkpointer.transpose()?,
         };
+
         wait_until_wanted(launch, channel)?;
         if let Some(warning) = self.warning.take() {
             let [_, stderr] = &mut logs;
@@ -136,6 +140,7 @@ impl Sandbox {
                 let program = init.spawn(launch, workspace, &path, &logs)?;
                 let ending =
                     supervisor::supervise(launch, channel, init, program, &mut logs, files);
+
                 init.free_memfds();
                 let [_, stderr] = &mut logs;
                 caches::settle(launch, stderr)?;
@@ -169,6 +174,7 @@ impl Sandbox {
                 }
             }
         };
+
         let (exit, archive) = archive::write(launch, workspace, channel, &logs, ending.exit)?;
         self.has_ended_normally = matches!(exit, Exit::Code(_) | Exit::Signal(_));
         let Totals {
@@ -245,6 +251,7 @@ fn start_init(
     if launch.is_foreign && !launch.is_held {
         cpu::lower_session(getpid().as_raw_pid());
     }
+
     if let Some(id) = workspace.owner {
         for path in exposure.paths(Rule::Write) {
             // Another job may be running in a cache, so root must not walk it. Only jobs have
@@ -256,9 +263,11 @@ fn start_init(
             }?;
         }
     }
+
     if let Some(ImageUse::Unpack { root, .. }) = &launch.image {
         image::create_root(root, workspace.owner)?;
     }
+
     workspace.remove_mount_points()?;
     let init = Init::start(launch, workspace, exposure, host.descriptors, channel)?;
     workspace.adopt_mount_points()?;

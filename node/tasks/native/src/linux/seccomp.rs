@@ -196,20 +196,24 @@ impl Filter {
             if has_memory_limit {
                 filter.add_single_process_rules();
             }
+
             filter.when(
                 libc::SYS_bind,
                 &[Is(2, size_of::<libc::sockaddr_in>() as c_int)],
                 BROKER,
             );
+
             // Landlock does not check this call, which binds an unbound socket to a free port on
             // every address.
             filter.always(&[libc::SYS_listen], IGNORE);
+
             // The server does not know that its socket may be a Unix socket.
             filter.when(
                 libc::SYS_setsockopt,
                 &[Is(1, libc::IPPROTO_TCP), Is(2, libc::TCP_NODELAY)],
                 IGNORE,
             );
+
             filter.always(&[libc::SYS_setsid, libc::SYS_setpgid], DENY);
             filter.when(
                 libc::SYS_socket,
@@ -253,11 +257,13 @@ impl Filter {
         self.always(FORBIDDEN, DENY);
         self.always(UNAVAILABLE, fail(libc::ENOSYS));
         self.always(&[libc::SYS_sched_setaffinity], IGNORE);
+
         // One call could fill the disk between two samples. glibc falls back to writing.
         self.always(&[libc::SYS_fallocate], fail(libc::EOPNOTSUPP));
         for call in [libc::SYS_clone, libc::SYS_unshare] {
             self.when(call, &[has(0, libc::CLONE_NEWUSER)], DENY);
         }
+
         // If the broker died, a job could otherwise become its own broker.
         self.when(
             libc::SYS_seccomp,
@@ -265,6 +271,7 @@ impl Filter {
             DENY,
         );
         self.when(libc::SYS_ioctl, &[Is(1, libc::TIOCSTI as c_int)], DENY);
+
         // Some of these reserve disk space, and others set attributes that the next part would
         // find.
         for family in FILE_IOCTL_FAMILIES {
@@ -280,9 +287,11 @@ impl Filter {
             &[Is(1, FS_IOC_SET_ENCRYPTION_POLICY)],
             fail(libc::EOPNOTSUPP),
         );
+
         // A lease blocks every other process that opens the file, even if the job has it on a
         // read-only mount.
         self.when(libc::SYS_fcntl, &[Is(1, libc::F_SETLEASE)], DENY);
+
         self.when(libc::SYS_socketpair, &[IsNot(0, libc::AF_UNIX)], DENY);
         let families = [
             libc::AF_UNIX,
@@ -300,6 +309,7 @@ impl Filter {
             &[Is(0, libc::AF_NETLINK), IsNot(2, libc::NETLINK_ROUTE)],
             DENY,
         );
+
         // With protocol 0, this type means SCTP, which reaches any address without `connect`.
         self.when(
             libc::SYS_socket,
@@ -349,6 +359,7 @@ impl Filter {
             &[has(2, OPEN_FOR_IOCTL)],
             fail(libc::EACCES),
         );
+
         self.always(
             &[
                 libc::SYS_fchmod,
@@ -358,9 +369,11 @@ impl Filter {
             ],
             BROKER,
         );
+
         // As user 0, `tar` and `cp -p` fail if they cannot set the owner.
         self.always(&[libc::SYS_fchown, libc::SYS_fchownat], IGNORE);
         self.always(XATTR_CALLS, fail(libc::EOPNOTSUPP));
+
         // The calls with which glibc implements `sem_open` and `shm_open`.
         for flag in [libc::O_EXCL, libc::O_NOFOLLOW] {
             self.when(
@@ -372,6 +385,7 @@ impl Filter {
         for call in [libc::SYS_linkat, libc::SYS_unlinkat] {
             self.when(call, &[Is(0, libc::AT_FDCWD)], BROKER);
         }
+
         #[cfg(target_arch = "x86_64")]
         {
             self.when(
@@ -426,6 +440,8 @@ impl Filter {
                 )));
             }
         };
+
+        // Call numbers differ between architectures, so kill a process that uses another one.
         let mut filter = Self(vec![
             load(ARCHITECTURE_OFFSET),
             jump(BPF_JEQ, audit_architecture, 1, 0),
@@ -452,6 +468,8 @@ impl Filter {
     /// call's number.
     fn when(&mut self, call: c_long, tests: &[Test], action: u32) {
         let mut body = vec![statement(BPF_RET, action)];
+
+        // Each test is put in front, so that it knows how far to jump if it fails.
         for test in tests {
             let rest = body.len() as u8;
             let (index, mask, comparison) = match *test {
@@ -467,6 +485,7 @@ impl Filter {
                 [load(ARGUMENTS_OFFSET + 8 * index), masking, comparison],
             );
         }
+
         body.push(load(NUMBER_OFFSET));
         self.0.push(jump(BPF_JEQ, call as u32, 0, body.len() as u8));
         self.0.extend(body);

@@ -44,6 +44,7 @@ pub(crate) fn confine(command: &mut Command, grants: Grants) -> io::Result<()> {
         },
         ..Access::default()
     };
+
     let exposure = Exposure::of(
         &access,
         Confinement::Landlock,
@@ -55,21 +56,28 @@ pub(crate) fn confine(command: &mut Command, grants: Grants) -> io::Result<()> {
         landlock::can_scope_signals()?,
         grants.memory_bytes_max.is_some(),
     )?;
+
     let has_gpus = !access.devices.is_empty();
     let memory_bytes_max = grants.memory_bytes_max;
     let broker = grants.sockets.map(start_broker).transpose()?;
     let (reader, writer) = io::pipe()?;
     let lifeline = [OwnedFd::from(reader), OwnedFd::from(writer)];
+
     sys::before_exec(command.process_group(0), move || {
         let ruleset = ruleset.take().ok_or(Errno::INVAL)?;
+
         // A dying process closes the two ends in either order.
-        lifeline.iter().try_for_each(sys::kill_group_on_hangup)?;
+        for end in &lifeline {
+            sys::kill_group_on_hangup(end)?;
+        }
+
         landlock::enter(ruleset, has_gpus)?;
         let listener = sys::install_filter(&filter.0)?;
         // Without a broker, the calls that it would decide fail with `ENOSYS`.
-        broker.as_ref().map_or(Ok(()), |broker| {
-            descriptors::send(&broker.sender, &[listener.as_fd()])
-        })?;
+        if let Some(broker) = &broker {
+            descriptors::send(&broker.sender, &[listener.as_fd()])?;
+        }
+
         // This comes last, because the child has all of the supervisor's memory and descriptors
         // until `exec`.
         if memory_bytes_max.is_some() {
@@ -126,6 +134,7 @@ fn run_broker(
     ];
     retry_on_intr(|| poll(&mut events, None))?;
     let listener = sys::receive_listener(receiver)?;
+
     while let Some(call) = listener.next_call()? {
         let replaced = socket_call(&call)
             .and_then(&mut sockets)
@@ -137,8 +146,10 @@ fn run_broker(
                     libc::O_CLOEXEC,
                 )
             });
-        let errno =
-            replaced.map_or_else(|error| error.raw_os_error().unwrap_or(libc::EACCES), |()| 0);
+        let errno = match replaced {
+            Ok(()) => 0,
+            Err(error) => error.raw_os_error().unwrap_or(libc::EACCES),
+        };
         // This fails only if the caller has died.
         drop(listener.respond(call.id, errno, 0));
     }

@@ -34,11 +34,13 @@ pub(super) fn command(shell: &Shell, program: &Command) -> Command {
     let args = [SH, "-c", script, "mesh30k"]
         .into_iter()
         .chain(shell.args.iter().map(String::as_str));
+
     let mut env = program.env.clone();
     if let Some(terminal) = &shell.terminal {
         env.retain(|variable| !variable.starts_with(b"TERM="));
         env.push(format!("TERM={}", terminal.kind).into_bytes());
     }
+
     Command {
         path: HostPath(SH.into()),
         args: args.map(Into::into).collect(),
@@ -58,6 +60,7 @@ pub(super) fn streams(shell: &Shell) -> io::Result<Streams> {
             outer: vec![to_stdin.into(), from_stdout.into(), from_stderr.into()],
         });
     };
+
     let flags = OpenptFlags::RDWR | OpenptFlags::NOCTTY | OpenptFlags::CLOEXEC;
     let master = openpt(flags)?;
     unlockpt(&master)?;

@@ -110,6 +110,7 @@ impl Init {
             }
             _ => cannot_confine(launch, error),
         };
+
         let cgroup = match (&launch.cgroup, launch.limits.memory_bytes) {
             // The margin lets the supervisor see a fork bomb, and name it.
             (Some(parent), Some(memory_bytes)) => Some(Cgroup::create(
@@ -120,6 +121,7 @@ impl Init {
             )?),
             _ => None,
         };
+
         let filter = filter(launch).map_err(explain)?;
         let has_broker =
             launch.confinement == Confinement::Landlock || (filter.is_some() && launch.has_broker);
@@ -146,6 +148,7 @@ impl Init {
             files: their_files,
             portal: their_portal,
         };
+
         let entrance = cgroup.as_ref().map(Cgroup::entrance);
         let setup = Setup {
             launch,
@@ -157,6 +160,8 @@ impl Init {
             has_broker,
             descriptors,
         };
+
+        // The child becomes init, and never returns from `main`.
         let Some(child) = sys::fork()? else {
             init::main(&setup, &theirs)
         };
@@ -172,6 +177,7 @@ impl Init {
             process::waitpid(Some(child), WaitOptions::empty()).map_err(io::Error::from)?;
         }
         drop(bubblewrap);
+
         match report {
             Some(Report::Ready) => {}
             Some(report) => return Err(explain(report.into_error())),
@@ -182,6 +188,7 @@ impl Init {
                 ));
             }
         }
+
         let pid = processes::children(process::getpid().as_raw_pid())
             .pop()
             .and_then(Pid::from_raw);
@@ -207,6 +214,7 @@ impl Init {
             .start()
         };
         let broker = has_broker.then(start_broker).transpose()?;
+
         let expires_at = sys::time(ClockId::Monotonic) + SCAN_LIFETIME;
         let init = Self {
             pid,
@@ -220,6 +228,8 @@ impl Init {
             is_portal_lent: false,
             commands: Commands::default(),
         };
+
+        // The supervisor enforces the limits through `/proc`, so it must be able to see init there.
         let is_visible = || Process::read(pid.as_raw_pid()).is_some();
         init.send(&Order::Adopt {
             is_visible: is_visible(),
@@ -280,6 +290,7 @@ impl Init {
             _ = rustix::thread::sched_setaffinity(Some(self.pid), &set);
             self.affinity = Some(set);
         }
+
         let stdin = match &launch.image {
             // The unpacker is our own code, so it needs no copy of the blob.
             Some(ImageUse::Unpack { layer, .. }) => File::open(&**layer)?,
@@ -287,6 +298,7 @@ impl Init {
             _ => File::open("/dev/null")?,
         };
         let launcher = launch.is_held.then(UnixStream::pair).transpose()?;
+
         let mut files = vec![stdin.as_fd()];
         files.extend(logs.iter().map(Log::writer));
         files.extend(launcher.as_ref().map(|(_, theirs)| theirs.as_fd()));
@@ -375,12 +387,14 @@ fn command(launch: &Launch, workspace: &Workspace, path: &Path) -> Command {
             format!("-Djava.io.tmpdir=\"{}\"", temp_dir.display()).into(),
         );
     }
+
     env.extend(
         launch
             .env
             .iter()
             .map(|(name, value)| (name.as_str(), value.into())),
     );
+
     Command {
         path: HostPath(path.to_owned()),
         args: launch
@@ -440,6 +454,7 @@ impl Commands {
         if let Some(path) = self.0.get(&key) {
             return Ok(path.clone());
         }
+
         let work_dir = launch
             .work_dir
             .as_ref()
@@ -448,6 +463,7 @@ impl Commands {
         access.writable.push(HostPath(work_dir.clone()));
         let data_sets = launch.data_sets().map(|link| link.target.clone());
         access.readable.extend(data_sets);
+
         // The path must have a slash, or `exec` would search for it again.
         let candidates: Vec<_> = if name.contains('/') {
             vec![PathBuf::from(name)]
@@ -456,6 +472,7 @@ impl Commands {
                 .map(|dir| Path::new(".").join(dir).join(name))
                 .collect()
         };
+
         match &launch.image {
             Some(ImageUse::Run { root, drivers }) => {
                 return image::View {
@@ -470,6 +487,7 @@ impl Commands {
             Some(ImageUse::Unpack { .. }) => return Ok(PathBuf::new()),
             None => {}
         }
+
         let on_host =
             |path: &Path| work_dir.join(path.strip_prefix(&workspace.seen_as).unwrap_or(path));
         let is_visible =
@@ -481,6 +499,7 @@ impl Commands {
         let path = executable
             .or_else(|| candidates.iter().find(is_visible))
             .ok_or(NotFound(name))?;
+
         // The inputs may differ for the next part.
         if candidates
             .iter()

@@ -113,11 +113,13 @@ pub(super) fn supervise(
         idle,
         state,
     };
+
     let watched = supervisor.watch();
     if !matches!(supervisor.state.phase, Phase::Ended { is_clean: true }) {
         supervisor.measure_cpu(&Sample::of(supervisor.init.pid));
         supervisor.init.kill()?;
     }
+
     let exit = match launch.limits.memory_bytes {
         // The kernel kills init just after the job, so init may or may not have reported the
         // program's end.
@@ -138,6 +140,7 @@ pub(super) fn supervise(
     if exit != Exit::Code(0) {
         supervisor.take_last_checkpoint()?;
     }
+
     let state = supervisor.state;
     Ok(Ending {
         exit,
@@ -339,6 +342,7 @@ impl Supervisor<'_> {
                 self.state.active += now.saturating_sub(previous);
             }
             previous = now;
+
             // A program that has ended keeps its exit, so its report comes before the node's
             // requests.
             if has_report && let Some(exit) = self.read_report()? {
@@ -347,6 +351,7 @@ impl Supervisor<'_> {
             if let Some(exit) = self.obey_node()? {
                 return Ok(exit);
             }
+
             if let Some(query) = self.channel.file_query.take() {
                 self.channel.send(&Reply::Files(changes::answer(
                     self.workspace,
@@ -362,10 +367,12 @@ impl Supervisor<'_> {
                 self.channel
                     .send_portal(checked.map(|()| self.init.lend_portal()))?;
             }
+
             if self.advance_hold()? {
                 previous = sys::time(ClockId::Monotonic);
             }
             self.store_logs()?;
+
             let mut limit = self
                 .exceeds_output(self.state.files)
                 .then_some(Exit::OutputLimit);
@@ -381,6 +388,7 @@ impl Supervisor<'_> {
                     previous = sys::time(ClockId::Monotonic);
                 }
             }
+
             if let Some(exit) = limit {
                 return Ok(self.state.phase.cause().unwrap_or(exit));
             }
@@ -407,6 +415,7 @@ impl Supervisor<'_> {
                 )));
             }
         };
+
         self.state.count(totals);
         if let Some(stop) = self
             .state
@@ -416,6 +425,8 @@ impl Supervisor<'_> {
         {
             stop.exit = Some(exit.clone());
         }
+
+        // A program that ends in its grace period reports the reason for which it was warned.
         let is_warned = matches!(self.state.phase, Phase::Warned(_));
         let exit = self
             .state
@@ -423,11 +434,14 @@ impl Supervisor<'_> {
             .cause()
             .filter(|_| is_warned)
             .unwrap_or(exit);
+
         if let Some(is_clean) = is_clean {
             self.init.earlier_cpu_us += totals.cpu_us;
             self.state.phase = Phase::Ended { is_clean };
             return Ok(Some(exit));
         }
+
+        // The program has exited, but has left processes behind. They get a moment to end.
         if !is_warned {
             self.state.phase = Phase::Lingering(Grace {
                 exit,
@@ -595,6 +609,7 @@ impl Supervisor<'_> {
         let mut events: Vec<_> = sources
             .map(|source| PollFd::from_borrowed_fd(source, PollFlags::IN))
             .collect();
+
         let timeout = Timespec::try_from(timeout).map_err(io::Error::other)?;
         retry_on_intr(|| poll(&mut events, Some(&timeout)))?;
         Ok(events
@@ -606,6 +621,7 @@ impl Supervisor<'_> {
     fn obey_node(&mut self) -> Result<Option<Exit>, Failure> {
         self.channel.update()?;
         let wanted = self.channel.wanted;
+
         if self.hold.is_some() && wanted.is_stopped {
             return Err(protocol::stopped_before_start());
         }
@@ -615,6 +631,7 @@ impl Supervisor<'_> {
         if matches!(self.state.phase, Phase::Clearing { .. }) {
             return Ok(None);
         }
+
         if wanted.is_stopped {
             self.start_grace(Exit::Stopped);
             // A frozen job must not run again, not even to save its state.
@@ -622,6 +639,7 @@ impl Supervisor<'_> {
                 return Ok(self.state.phase.cause());
             }
         }
+
         // The node stops the processes itself, even for a suspension that has already ended.
         let has_toggled = std::mem::take(&mut self.channel.wanted.has_toggled);
         if has_toggled || wanted.is_suspended != self.state.is_suspended {
@@ -674,8 +692,11 @@ impl Supervisor<'_> {
             processes::signal_all(init, Signal::STOP);
             self.state.process_pace = Pace::default();
         }
-        self.logs.iter_mut().try_for_each(Log::publish)?;
+        for log in self.logs.iter_mut() {
+            log.publish()?;
+        }
         self.check_disk()?;
+
         let Some(sample) = self
             .state
             .process_pace
@@ -685,6 +706,7 @@ impl Supervisor<'_> {
         };
         self.measure_cpu(&sample);
         let processes = sample.processes;
+
         let counted = now.saturating_sub(self.state.held + self.starved());
         if self
             .launch
@@ -695,10 +717,12 @@ impl Supervisor<'_> {
             self.start_grace(Exit::TimeLimit);
         }
         self.check_idle()?;
+
         let limit = spawn::tasks_max(self.launch);
         if processes.iter().map(|process| process.threads).sum::<u64>() > limit.into() {
             return Ok(Some(Exit::ProcessLimit { limit }));
         }
+
         if self.launch.is_foreign
             && (self.hold.is_none() || self.state.sampled_cpu_us > HELD_CPU_MAX_US)
         {
@@ -707,23 +731,25 @@ impl Supervisor<'_> {
                 .iter()
                 .map(|process| (process.session, process.pid))
                 .chain([(helper, helper)]);
-            members
-                .collect::<BTreeMap<_, _>>()
-                .into_values()
-                .for_each(cpu::lower_session);
+            for pid in members.collect::<BTreeMap<_, _>>().into_values() {
+                cpu::lower_session(pid);
+            }
         }
         // Only a job with GPUs can write to `/proc`.
         if !self.launch.access.devices.is_empty() {
-            processes
-                .iter()
-                .map(|process| process.pid)
-                .for_each(cpu::restore_oom_score);
+            for process in &processes {
+                cpu::restore_oom_score(process.pid);
+            }
         }
+
         self.measure_files(&processes);
         if self.exceeds_output(self.state.files) {
             return Ok(Some(Exit::OutputLimit));
         }
+
         let mut exit = self.measure_memory(&processes);
+
+        // An interactive job loses only its largest process at the memory limit.
         if self.launch.connectivity.is_interactive() {
             let killed_by_kernel = self.new_oom_kills()?;
             let victims = exit.as_ref().and_then(|_| self.kill_largest(&processes));
@@ -734,6 +760,7 @@ impl Supervisor<'_> {
                 self.report_killed_process()?;
             }
         }
+
         self.report_usage()?;
         Ok(exit)
     }
@@ -762,9 +789,11 @@ impl Supervisor<'_> {
         else {
             return Ok(());
         };
+
         if std::mem::take(&mut self.channel.wanted.was_used) || self.hold.is_some() {
             idle.on_use(self.state.active);
         }
+
         let span = |time: Duration| SpanMs(time.as_millis() as u64);
         let timeout = span(idle.timeout);
         let message = match idle.poll(self.state.active, self.state.sampled_cpu_us) {
@@ -783,6 +812,7 @@ impl Supervisor<'_> {
                 )
             }
         };
+
         let [_, stderr] = &mut *self.logs;
         stderr.append(format!("mesh30k: {message}\n").as_bytes())
     }
@@ -824,6 +854,7 @@ impl Supervisor<'_> {
                 let unnamed = Unnamed::of(processes, self.init.memfd_paths());
                 let disk = Walk::of(&self.disk.dirs);
                 let shared = Walk::of(std::slice::from_ref(&self.disk.shared_memory));
+
                 let elsewhere = Usage {
                     bytes: unnamed.disk_bytes,
                     entries: unnamed.disk_files + shared.usage.entries,
@@ -832,15 +863,18 @@ impl Supervisor<'_> {
                 let caches = CacheUsage::measure(self.launch);
                 state.files = growth.plus(caches.excess);
                 let growth = growth.plus(caches.total.minus(self.disk.initial_caches));
+
                 state.incomplete_walks = if disk.has_gaps || shared.has_gaps || caches.has_gaps {
                     state.incomplete_walks + 1
                 } else {
                     0
                 };
+
                 state.memory_file_bytes = shared.usage.bytes + unnamed.memory_bytes;
                 if self.disk.is_in_memory {
                     state.memory_file_bytes += state.files.bytes + state.log_bytes;
                 }
+
                 let written = growth.plus(Usage {
                     bytes: state.log_bytes + shared.usage.bytes,
                     entries: 0,
@@ -860,6 +894,7 @@ impl Supervisor<'_> {
             state.shortage_ticks = None;
             return Ok(());
         };
+
         let Some(ticks) = &mut state.shortage_ticks else {
             // Every part measures itself again before any of them decides.
             state.shortage_ticks = Some(0);
@@ -867,6 +902,7 @@ impl Supervisor<'_> {
             state.file_pace = Pace::default();
             return Ok(());
         };
+
         let must_act = shortage.level > Level::Low || state.is_growing;
         let is_responsible =
             must_act && self.ranking.is_largest(shortage.resource, state.published);
@@ -940,6 +976,9 @@ impl Supervisor<'_> {
     fn measure_memory(&mut self, processes: &[Process]) -> Option<Exit> {
         let limit_bytes = self.launch.limits.memory_bytes?;
         let state = &mut self.state;
+
+        // Resident sizes are cheap to read, but count shared pages twice. So they are only an upper
+        // bound.
         let bound_bytes = Mapped::resident(processes).total_bytes(state.memory_file_bytes);
         if bound_bytes <= state.peak_memory_bytes.min(limit_bytes) {
             state.excess_samples = 0;
@@ -948,6 +987,7 @@ impl Supervisor<'_> {
         if bound_bytes.saturating_sub(state.double_counted_bytes) > limit_bytes {
             state.page_pace = Pace::default();
         }
+
         let mapped = state
             .page_pace
             .run_if_due(state.active, SLOW_PAUSE_MAX, || {
@@ -956,10 +996,12 @@ impl Supervisor<'_> {
         let used_bytes = mapped.total_bytes(state.memory_file_bytes);
         state.double_counted_bytes = bound_bytes.saturating_sub(used_bytes);
         state.peak_memory_bytes = state.peak_memory_bytes.max(used_bytes);
+
         if used_bytes <= limit_bytes {
             state.excess_samples = 0;
             return None;
         }
+
         state.excess_samples += 1;
         state.process_pace = Pace::default();
         state.file_pace = Pace::default();

@@ -88,12 +88,14 @@ pub(super) fn spawn(
         start: &'a mut dyn FnMut() -> io::Error,
         error: Option<io::Error>,
     }
+
     extern "C" fn run(child: *mut c_void) -> libc::c_int {
         // SAFETY: This is the pointer from below, and its owner is suspended.
         let child = unsafe { &mut *child.cast::<Child<'_>>() };
         child.error = Some((child.start)());
         exit(127)
     }
+
     let mut child = Child { start, error: None };
     let top = stack
         .as_mut_ptr_range()
@@ -236,6 +238,7 @@ pub(super) fn reap(should_block: bool) -> io::Result<Children> {
     // SAFETY: `rusage` consists of integers.
     let mut usage: libc::rusage = unsafe { mem::zeroed() };
     let micros = |time: libc::timeval| time.tv_sec as u64 * 1_000_000 + time.tv_usec as u64;
+
     // SAFETY: Both pointers are valid for the call.
     match checked(unsafe { libc::wait4(-1, &raw mut status, flags, &raw mut usage) }) {
         Ok(0) => Ok(Children::Running),

@@ -87,12 +87,15 @@ impl UserSwitch {
     pub(super) fn apply(&self) -> io::Result<()> {
         sys::unshare(libc::CLONE_NEWNS)?;
         sys::mount("none", "/", c"", libc::MS_REC | libc::MS_PRIVATE, "")?;
+
+        // Open the sources first, because the new mount may hide some of them.
         let open = |path| rustix::fs::open(path, OFlags::PATH | OFlags::CLOEXEC, Mode::empty());
         let sources = self
             .staged
             .iter()
             .map(open)
             .collect::<Result<Vec<_>, _>>()?;
+
         sys::mount("tmpfs", STAGE, c"tmpfs", 0, "")?;
         for (index, source) in sources.iter().map(sys::path_of).enumerate() {
             let target = format!("{STAGE}/{index}");
@@ -110,6 +113,7 @@ impl UserSwitch {
             }
             sys::mount(&source, &target, c"", libc::MS_BIND | libc::MS_REC, "")?;
         }
+
         self.change_user()
     }
 

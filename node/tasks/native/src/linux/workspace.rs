@@ -170,6 +170,7 @@ impl Workspace {
             sealed_ns: i128::MIN,
             is_work_intact: Cell::new(false),
         };
+
         for name in [WORK, TEMP, SHARED_MEMORY, STDIN] {
             let added = workspace
                 .create_directory(name.as_ref())
@@ -227,6 +228,7 @@ impl Workspace {
             self.links.clone_from(&launch.links);
             self.plan(&launch.mounts, &mut sources)?;
         }
+
         self.create_missing(launch, &mut sources)
             .map_err(|failure| {
                 // The disk may have no room for another copy. Then the part waits for one that uses
@@ -240,6 +242,7 @@ impl Workspace {
                 }
             })?;
         self.restore_directory_times()?;
+
         if let Some(stdin) = &launch.stdin {
             disk::check_room(launch, &self.dir.0, stdin.metadata()?.len())?;
             io::copy(
@@ -247,6 +250,7 @@ impl Workspace {
                 &mut inputs::create(&self.dir.stdin(), 0o644, None)?,
             )?;
         }
+
         Ok(self.seal(sys::time(ClockId::Monotonic).saturating_sub(started) >= CLOCK_WAIT_MAX)?)
     }
 
@@ -255,13 +259,11 @@ impl Workspace {
     fn plan(&mut self, mounts: &[Mount], sources: &mut Sources<'_>) -> Result<(), Failure> {
         let mut listings = BTreeMap::new();
         for hash in mounts.iter().map(|mount| mount.tree.hash) {
-            listings.insert(
-                hash,
-                self.listings
-                    .get(&hash)
-                    .cloned()
-                    .map_or_else(|| sources.listing(hash), Ok)?,
-            );
+            let listing = match self.listings.get(&hash) {
+                Some(known) => known.clone(),
+                None => sources.listing(hash)?,
+            };
+            listings.insert(hash, listing);
         }
         let merged = inputs::merge(mounts, self.outputs, &listings)?;
 
@@ -275,6 +277,7 @@ impl Workspace {
                 add(parent, Entry::missing(Kind::Directory));
             }
             previous = path;
+
             let kind = match entry {
                 TreeEntry::Directory => Kind::Directory,
                 TreeEntry::File(content) => Kind::Copy {
@@ -297,10 +300,12 @@ impl Workspace {
                 },
             );
         }
+
         for link in &self.links {
             self.plan_link(link, &mut planned)?;
         }
 
+        // Keep the files that the new plan has too, so that they need no second copy.
         for (path, old) in std::mem::take(&mut self.entries) {
             match planned.get_mut(&path) {
                 Some(new)
@@ -313,6 +318,7 @@ impl Workspace {
                 _ => remove_tree(&self.dir.0.join(path))?,
             }
         }
+
         self.entries = planned;
         self.mounts = mounts.to_vec();
         self.listings = listings;
@@ -330,6 +336,7 @@ impl Workspace {
             Some(in_home) => format!("{TEMP}/{in_home}"),
             None => format!("{WORK}/{destination}"),
         };
+
         planned.retain(|input, _| !Path::new(input).starts_with(&path));
         for step in new_parents("", &path).skip(1).chain([path.as_str()]) {
             let is_mount_point = self
@@ -346,6 +353,7 @@ impl Workspace {
                 )));
             }
         }
+
         let target = link
             .target
             .to_str()
@@ -369,6 +377,7 @@ impl Workspace {
         let missing: Vec<_> = missing
             .map(|(path, entry)| (path.clone(), entry.kind.clone(), entry.tree, entry.modified))
             .collect();
+
         let copies = missing.iter().filter_map(|(_, kind, tree, _)| match kind {
             Kind::Copy { content, .. } => tree.map(|tree| (tree, *content)),
             _ => None,
@@ -377,11 +386,13 @@ impl Workspace {
             .clone()
             .map(|(_, content)| content.size)
             .fold(0, u64::saturating_add);
+
         if left_bytes >= STEP_BYTES
             && let Some((tree, largest)) = copies.max_by_key(|(_, content)| content.size)
         {
             self.claim = Some(Claim::new(sources.file(tree, largest)?)?);
         }
+
         let original_times = std::mem::take(&mut self.original_times);
         for (path, kind, tree, modified) in missing {
             // Even an empty input takes an inode, and other sandboxes may be filling the disk too.
@@ -394,6 +405,7 @@ impl Workspace {
                 }
                 _ => error.into(),
             };
+
             match (&kind, tree) {
                 (
                     &Kind::Copy {
@@ -413,16 +425,18 @@ impl Workspace {
                 }
                 _ => self.create_directory(&path).map_err(cannot_create)?,
             }
+
             // With a new time, `make` would take a restored target for up to date.
             if kind != Kind::Directory
                 && let Some(time) = modified.or_else(|| original_times.get(&path).copied())
             {
                 self.set_modified(&path, time)?;
             }
+
             let state = self.observe(&path)?;
-            self.entries
-                .entry(path)
-                .and_modify(|entry| entry.state = Some(state));
+            if let Some(entry) = self.entries.get_mut(&path) {
+                entry.state = Some(state);
+            }
         }
         Ok(())
     }
@@ -504,6 +518,7 @@ impl Workspace {
             } else {
                 Duration::ZERO
             };
+
         // Since Linux 6.13, the second attempt gets a fine-grained time, because the first one has
         // been read.
         for attempt in 0.. {
@@ -533,12 +548,14 @@ impl Workspace {
             .collect::<io::Result<Vec<_>>>()?;
         let mut initial = Walk::of(&dirs).usage;
         dirs.extend([WORK, TEMP, STDIN].map(|name| self.dir.0.join(name)));
+
         if launch.stdin.is_some() {
             initial = initial.plus(Usage {
                 bytes: self.dir.stdin().metadata()?.len(),
                 entries: 1,
             });
         }
+
         for entry in self.entries.values() {
             let bytes = match (&entry.kind, &entry.state) {
                 (Kind::Copy { content, .. }, _) => content.size,
@@ -549,6 +566,7 @@ impl Workspace {
             };
             initial = initial.plus(Usage { bytes, entries: 1 });
         }
+
         let is_in_memory = self.file_system == libc::TMPFS_MAGIC as u32;
         let initial_caches = caches::recorded(launch);
         Ok(DiskMeter {
@@ -604,6 +622,7 @@ impl Workspace {
             if top != WORK || !self.may_differ(path, entry) {
                 continue;
             }
+
             let input = match &entry.kind {
                 Kind::Fixed | Kind::Directory => Input::Directory,
                 &Kind::Copy {
@@ -621,6 +640,7 @@ impl Workspace {
             };
             touched.insert(name, input);
         }
+
         self.is_work_intact.set(touched.is_empty());
         touched
     }
@@ -631,6 +651,7 @@ impl Workspace {
         // We have added this before sealing, so with a coarse clock its directory may look
         // unchanged.
         remove_tree(&self.dir.stdin())?;
+
         let mut changed_dirs = Vec::new();
         let is_work_intact = self.is_work_intact.take();
         for (path, entry) in &mut self.entries {
@@ -642,6 +663,7 @@ impl Workspace {
             if current.is_some_and(|current| is_unchanged(&state.stat, &current, self.sealed_ns)) {
                 continue;
             }
+
             let host_path = self.dir.0.join(path);
             if current.is_some_and(|current| is_same_directory(&state.stat, &current))
                 && xattrs(&host_path)? == state.xattrs
@@ -658,6 +680,7 @@ impl Workspace {
                 entry.state = None;
             }
         }
+
         for path in changed_dirs {
             self.remove_strangers(&path)?;
         }
@@ -674,6 +697,7 @@ impl Workspace {
                 remove_tree(&self.dir.0.join(path))?;
             }
         }
+
         rustix::fs::utimensat(&self.root, dir, &TOUCH, AtFlags::SYMLINK_NOFOLLOW)?;
         let current = stat(&self.root, dir)?.ok_or(ErrorKind::NotFound)?;
         self.newest_ns = self.newest_ns.max(changed_ns(&current));

@@ -51,6 +51,7 @@ impl Runner {
         });
         launch.limits.time_ms = u64::try_from(timeout.as_millis()).ok();
         launch.limits.memory_bytes = Some(UNPACKER_MEMORY_BYTES);
+
         let output = Box::pin(self.capture(launch, Some(lease))).await?;
         match output.exit {
             Exit::Code(0) => Ok(borsh::from_slice(&output.stdout)?),
@@ -105,12 +106,14 @@ async fn nvidia_driver() -> Result<BTreeMap<String, String>, Failure> {
         .unwrap_or_else(|| "ldconfig".into());
     let listing = gpu::output_of(Command::new(ldconfig).arg("-p")).await;
     let mut files = listing.as_deref().map(driver_libraries).unwrap_or_default();
+
     if !files.contains_key(&format!("{DRIVER_LIBRARY_DIR}/libcuda.so.1")) {
         return Err(Failure::declined(
             "the image needs the host's GPU driver, but `ldconfig -p` there does not list \
              libcuda.so.1",
         ));
     }
+
     if let Some(program) = view::executables("nvidia-smi", STANDARD_PATH).next() {
         files.insert(
             format!("{DRIVER_PROGRAM_DIR}/nvidia-smi"),

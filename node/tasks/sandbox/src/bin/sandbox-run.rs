@@ -41,6 +41,7 @@ fn run(args: &[String]) -> Result<u8> {
         .split_first()
         .map(|(dir, rest)| (Path::new(dir), rest))
         .ok_or(USAGE)?;
+
     let worker = vec![std::env::current_exe()?.into(), "sandbox-worker".into()];
     let machine = Capacity::default();
     let settings = SandboxSettings {
@@ -51,6 +52,7 @@ fn run(args: &[String]) -> Result<u8> {
         foreign_memory_bytes: 0,
     };
     let sandbox = Sandbox::new(settings)?;
+
     let mut env = BTreeMap::new();
     let mut mounts = Vec::new();
     let mut repeat = 1;
@@ -66,6 +68,7 @@ fn run(args: &[String]) -> Result<u8> {
         }
         args = rest;
     }
+
     let mut run = new_run(dir, args, env)?;
     for (host_dir, path) in mounts {
         let mut entries = BTreeMap::new();
@@ -77,6 +80,7 @@ fn run(args: &[String]) -> Result<u8> {
         });
         run.mounts.push(tree);
     }
+
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_all()
         .build()?;
@@ -97,6 +101,7 @@ fn new_run(dir: &Path, args: &[String], env: BTreeMap<String, String>) -> Result
     if !io::stdin().is_terminal() {
         io::copy(&mut io::stdin(), &mut input)?;
     }
+
     let name = module
         .file_name()
         .unwrap_or_default()
@@ -114,6 +119,7 @@ fn new_run(dir: &Path, args: &[String], env: BTreeMap<String, String>) -> Result
         mounts: Vec::new(),
         limits: Limits::default(),
     };
+
     let output = dir.join("archive");
     let timeout = Duration::from_secs(3_600);
     let meter = FuelMeter::unlimited();
@@ -179,6 +185,7 @@ fn unpack(archive: &Path, out: &Path) -> Result<u8> {
     let index = OutputIndex::read(&mut archive)?;
     io::copy(&mut (&archive).take(index.stdout_bytes), &mut io::stdout())?;
     io::copy(&mut (&archive).take(index.stderr_bytes), &mut io::stderr())?;
+
     fs::create_dir_all(out)?;
     let out = ConfinedDir::open(
         out,

@@ -60,10 +60,12 @@ fn core_mw(cpuinfo: &str) -> Option<u64> {
             .find(|(name, _)| name.trim() == wanted)
             .map(|(_, value)| value.trim())
     };
+
     let model = field("model name")?;
     let is_virtual = field("flags")?
         .split_whitespace()
         .any(|flag| flag == "hypervisor");
+
     // A virtual machine sees only some of the cores that share the TDP. AMD's names state how many
     // there are.
     let cores = if is_virtual {
@@ -85,13 +87,6 @@ fn tdp_mw(key: &str) -> Option<u64> {
 /// Reduces a processor's name to the words that identify its model, in lower case.
 fn model_key(name: &str) -> String {
     let name = name.to_lowercase().replace("(r)", " ").replace("(tm)", " ");
-    let is_filler = |word: &str| {
-        ["intel", "amd", "cpu", "processor", "apu", "gen", "0"].contains(&word)
-            || word.ends_with("-core")
-            || word
-                .strip_suffix("th")
-                .is_some_and(|number| number.parse::<u32>().is_ok())
-    };
     let words = name
         .split_whitespace()
         .take_while(|word| !matches!(*word, "@" | "with" | "w/"));
@@ -99,6 +94,15 @@ fn model_key(name: &str) -> String {
         .filter(|word| !is_filler(word))
         .collect::<Vec<_>>()
         .join(" ")
+}
+
+/// Returns whether a word of a processor's name says nothing about its model.
+fn is_filler(word: &str) -> bool {
+    ["intel", "amd", "cpu", "processor", "apu", "gen", "0"].contains(&word)
+        || word.ends_with("-core")
+        || word
+            .strip_suffix("th")
+            .is_some_and(|number| number.parse::<u32>().is_ok())
 }
 
 #[cfg(test)]

@@ -44,6 +44,7 @@ impl Rapl {
             {
                 continue;
             }
+
             let dir = entry.path();
             let name = fs::read_to_string(dir.join("name")).ok()?;
             // A package includes `core` and `uncore`, but not `dram`. `psys` includes the packages.
@@ -60,6 +61,7 @@ impl Rapl {
                 has_package |= is_package;
             }
         }
+
         has_package.then_some(Self {
             domains,
             used_uj: 0,

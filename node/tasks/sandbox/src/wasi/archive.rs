@@ -37,9 +37,11 @@ impl Wasi {
                 Ok(Content::Bytes(bytes)) => bytes.as_slice(),
                 _ => &[],
             });
-        let (exit, files) = self
-            .files_below(output_dir)
-            .map_or((Exit::OutputLimit, BTreeMap::new()), |all| (exit, all));
+        let (exit, files) = match self.files_below(output_dir) {
+            Some(files) => (exit, files),
+            None => (Exit::OutputLimit, BTreeMap::new()),
+        };
+
         let contents = [stdout, stderr]
             .into_iter()
             .chain(files.values().copied())
@@ -67,6 +69,7 @@ impl Wasi {
                 if path.len() > PATH_BYTES_MAX || index_bytes > INDEX_BYTES_MAX {
                     return None;
                 }
+
                 match &self.fs.node(*ino).ok()?.content {
                     Content::Bytes(bytes) => drop(files.insert(path, bytes.as_slice())),
                     _ => dirs.push((path + "/", *ino)),

@@ -109,6 +109,7 @@ impl Wasi {
     fn buffers(&mut self, memory: &Memory, [array, count]: [u64; 2]) -> Result<Vec<(u64, u64)>> {
         require(count <= BUFFERS_MAX, Errno::Inval)?;
         self.fuel.charge(fuel::ITEM, count)?;
+
         let buffer = |index| {
             let at = array + index * abi::IOVEC_BYTES;
             let address = memory.read_int(at, 4)?;
@@ -116,6 +117,7 @@ impl Wasi {
             memory.slice(address, length).map(|_| (address, length))
         };
         let buffers = (0..count).map(buffer).collect::<Result<Vec<_>>>()?;
+
         require(
             u32::try_from(buffers.iter().map(|(_, length)| length).sum::<u64>()).is_ok(),
             Errno::Inval,
@@ -132,6 +134,7 @@ impl Wasi {
         let node = self.fs.node(descriptor.ino)?;
         require(!descriptor.is_stream, Errno::Spipe)?;
         require(!node.is_directory(), Errno::Badf)?;
+
         let origin = *[0, descriptor.position, node.size()]
             .get(whence as usize)
             .ok_or(Errno::Inval)?;
@@ -181,6 +184,7 @@ impl Wasi {
     pub(super) fn fd_fdstat_get(&mut self, memory: &mut Memory, [fd, result, ..]: Args) -> Result {
         let descriptor = self.descriptors.get(fd)?;
         let node = self.fs.node(descriptor.ino)?;
+
         let unless = |is_allowed: bool, rights: u64| if is_allowed { 0 } else { rights };
         let missing = unless(descriptor.can_read, abi::RIGHTS_FD_READ)
             | unless(descriptor.can_write, abi::RIGHTS_FD_WRITE)
@@ -193,6 +197,7 @@ impl Wasi {
         } else {
             (abi::RIGHTS_FILE & !missing, 0)
         };
+
         // Programs would take a character device for a terminal.
         let filetype = if descriptor.is_stream {
             abi::FILETYPE_UNKNOWN
@@ -299,6 +304,7 @@ impl Wasi {
         let descriptor = self.descriptors.get(fd)?;
         let dir = descriptor.ino;
         let entries = self.fs.entries(dir)?;
+
         let (start, skipped) = match descriptor.last_entry.clone() {
             Some((last_cookie, name)) if last_cookie == cookie => (Bound::Excluded(name), 0),
             _ => (
@@ -307,6 +313,7 @@ impl Wasi {
             ),
         };
         self.fuel.charge(fuel::ITEM, skipped)?;
+
         let dots = [(".", dir), ("..", self.fs.node(dir)?.parent.unwrap_or(dir))]
             .into_iter()
             .skip(cookie as usize);
@@ -326,6 +333,7 @@ impl Wasi {
                 name.len() as u64 | u64::from(self.fs.node(ino)?.filetype()) << 32,
             ];
             let entry = [header.map(u64::to_le_bytes).as_flattened(), name.as_bytes()].concat();
+
             // The last entry is cut off, which tells the program that there are more.
             let (target, rest) = free.split_at_mut(entry.len().min(free.len()));
             target.copy_from_slice(&entry[..target.len()]);
@@ -335,6 +343,7 @@ impl Wasi {
             }
             descriptor.last_entry = (next > 2).then(|| (next, name.to_owned()));
         }
+
         let used = length - free.len() as u64;
         memory.write_u32(result, used)
     }

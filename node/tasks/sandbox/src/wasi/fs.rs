@@ -103,6 +103,7 @@ impl FileSystem {
                 with a copy";
             return Err(SandboxError::BadModule(text.to_owned()).into());
         }
+
         let mut dir = ROOT;
         let mut names = path.filter(|name| !name.is_empty()).peekable();
         while let Some(name) = names.next() {
@@ -113,6 +114,7 @@ impl FileSystem {
                 );
                 return Err(SandboxError::BadModule(text).into());
             }
+
             let existing = self
                 .entries(dir)?
                 .get(name)
@@ -137,6 +139,7 @@ impl FileSystem {
         self.entries(base)?;
         require(!path.is_empty(), Errno::Noent)?;
         require(!path.starts_with('/'), Errno::Notcapable)?;
+
         let mut at = Location {
             dir: base,
             name: None,
@@ -159,6 +162,7 @@ impl FileSystem {
                 _ => (dir, Some(name), entries.get(name).copied()),
             };
         }
+
         if let Some(ino) = at.ino.filter(|_| at.has_trailing_slash) {
             self.entries(ino)?;
         }
@@ -203,8 +207,10 @@ impl FileSystem {
         if to.ino == Some(ino) {
             return Ok(());
         }
+
         let is_directory = self.node(ino)?.is_directory();
         require(is_directory || !to.has_trailing_slash, Errno::Notdir)?;
+
         // A directory cannot move into itself.
         let mut ancestor = Some(to.dir).filter(|_| is_directory);
         while let Some(dir) = ancestor {
@@ -212,6 +218,7 @@ impl FileSystem {
             require(dir != ino, Errno::Inval)?;
             ancestor = self.node(dir)?.parent;
         }
+
         if let Some(replaced) = to.ino {
             let mismatch = if is_directory {
                 Errno::Notdir
@@ -224,8 +231,11 @@ impl FileSystem {
             )?;
             self.remove(to)?;
         }
+
+        // Names count against the quota.
         self.reserve(new_name.len().saturating_sub(old_name.len()) as u64)?;
         self.free_bytes += old_name.len().saturating_sub(new_name.len()) as u64;
+
         self.entries_mut(from.dir)?.remove(old_name);
         self.entries_mut(to.dir)?.insert(new_name.to_owned(), ino);
         self.node_mut(ino)?.parent = Some(to.dir);
@@ -249,6 +259,7 @@ impl FileSystem {
         let node = self.node(ino)?;
         let length = node.size().saturating_sub(offset).min(buffer.len() as u64);
         fuel.charge(fuel::COPIED_BYTE, length)?;
+
         let buffer = &mut buffer[..length as usize];
         match &node.content {
             Content::Directory(_) => return Err(Errno::Isdir.into()),

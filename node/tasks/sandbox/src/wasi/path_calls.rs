@@ -39,12 +39,14 @@ impl Wasi {
         let has = |flag| oflags & flag != 0;
         let can_write = rights & abi::RIGHTS_FD_WRITE != 0;
         let can_read = rights & abi::RIGHTS_FD_READ != 0 || !can_write;
+
         self.fuel.charge(fuel::NODE, 1)?;
         memory.slice(result, 4)?;
         require(
             !(has(abi::OFLAGS_CREAT) && has(abi::OFLAGS_DIRECTORY)),
             Errno::Inval,
         )?;
+
         let at = self.locate(memory, [fd, path, length])?;
         let ino = match at.ino {
             Some(_) if has(abi::OFLAGS_CREAT) && has(abi::OFLAGS_EXCL) => {
@@ -55,6 +57,7 @@ impl Wasi {
             None if at.has_trailing_slash => return Err(Errno::Isdir.into()),
             None => self.fs.create(&at, Content::Bytes(Vec::new()))?,
         };
+
         let node = self.fs.node(ino)?;
         require(
             node.is_directory() || !has(abi::OFLAGS_DIRECTORY),
@@ -65,9 +68,11 @@ impl Wasi {
             Errno::Isdir,
         )?;
         require(node.is_writable || !can_write, Errno::Rofs)?;
+
         if has(abi::OFLAGS_TRUNC) {
             self.fs.resize(ino, 0, &mut self.fuel)?;
         }
+
         let flags = flags & abi::FDFLAGS_ALL;
         memory.write_u32(
             result,

@@ -44,6 +44,7 @@ impl Wasi {
                 trees.len()
             )));
         }
+
         let mut wasi = Self {
             args: job.args.clone(),
             env: job
@@ -64,6 +65,7 @@ impl Wasi {
             outputs: [0; 3],
             setup_fuel: 0,
         };
+
         match wasi.populate(job, trees) {
             Ok(()) => Ok(wasi),
             Err(Fault::Halt(Halt::Failed(error))) => Err(error),
@@ -90,6 +92,7 @@ impl Wasi {
             }
         }
         self.setup_fuel += fuel::NODE * self.fs.node_count();
+
         let mut add_writable = |path: &str| {
             self.fs.add(
                 path.trim_start_matches('/'),
@@ -113,6 +116,8 @@ impl Wasi {
         let stdout = add_stream(Content::Bytes(Vec::new()), true)?;
         let stderr = add_stream(Content::Bytes(Vec::new()), true)?;
         self.outputs = [stdout, stderr, output_dir];
+
+        // The descriptors are 0 to 2 for the streams, and 3 for the root directory.
         self.open(Descriptor {
             ino: stdin,
             can_read: true,

@@ -85,12 +85,15 @@ impl Wasi {
     ) -> Result {
         require((1..=SUBSCRIPTIONS_MAX).contains(&count), Errno::Inval)?;
         self.fuel.charge(2 * fuel::ITEM, count)?;
+
         let events =
             (0..count).map(|index| self.event(memory, input + index * abi::SUBSCRIPTION_BYTES));
         let mut events = events.collect::<Result<Vec<_>>>()?;
+
         let delay_ns = events.iter().map(|event| event.delay_ns).min().unwrap_or(0);
         events.retain(|event| event.delay_ns == delay_ns);
         self.slept_ns = self.slept_ns.saturating_add(delay_ns);
+
         for (index, event) in (0..).zip(&events) {
             let words = [
                 event.userdata,
@@ -108,6 +111,7 @@ impl Wasi {
         let userdata = field(0, 8)?;
         let kind = field(8, 1)? as u8;
         let clock_or_fd = field(16, 4)?;
+
         let mut event = Event {
             delay_ns: 0,
             userdata,
@@ -115,6 +119,7 @@ impl Wasi {
             errno: 0,
             readable_bytes: 0,
         };
+
         match kind {
             abi::EVENTTYPE_CLOCK => {
                 let now_ns = self.clock_ns(clock_or_fd)?;

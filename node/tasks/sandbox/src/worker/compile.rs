@@ -14,6 +14,7 @@ use crate::protocol::{CompileRequest, Reply};
 pub(super) fn serve(engine: &Engine, request: &CompileRequest) -> Result<(), SandboxError> {
     let path = request.path.as_path();
     let wasm = fs::read(path).map_err(SandboxError::cannot(format!("read {}", path.display())))?;
+
     // The cache is keyed by this hash, so a wrong file would affect other jobs.
     if BlobRef::of(&wasm) != request.module {
         return Err(SandboxError::Host(format!(
@@ -21,6 +22,8 @@ pub(super) fn serve(engine: &Engine, request: &CompileRequest) -> Result<(), San
             path.display()
         )));
     }
+
+    // The module is untrusted, so confine the process before parsing it.
     rlimits::apply(request.limits)?;
     system::confine()?;
     system::seal()?;
@@ -31,6 +34,7 @@ pub(super) fn serve(engine: &Engine, request: &CompileRequest) -> Result<(), San
             "invalid or unsupported WebAssembly module: {error:#}"
         ))
     })?;
+
     let wasm = segments::merged(&wasm).unwrap_or(wasm);
     let stopped = |error: Error| {
         let reason = if error.is::<OutOfMemory>() {
@@ -43,6 +47,7 @@ pub(super) fn serve(engine: &Engine, request: &CompileRequest) -> Result<(), San
     let module = Module::from_binary(engine, &wasm).map_err(stopped)?;
     check_exports(&module)?;
     guest::link(&module)?;
+
     let code = module.serialize().map_err(stopped)?;
     channel::send_with(&Reply::Compiled(code.len() as u64), |out| {
         out.write_all(&code)

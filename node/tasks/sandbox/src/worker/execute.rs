@@ -16,11 +16,13 @@ use crate::wasi::Wasi;
 pub(super) fn serve(engine: &Engine, request: ExecuteRequest) -> Result<(), SandboxError> {
     let ExecuteRequest { job, .. } = &request;
     job.check().map_err(SandboxError::cannot("run the job"))?;
+
     let bad_code = |reason: String| channel::send(&Reply::BadCode(printable(&reason)));
     let code = match open_code(&request) {
         Ok(code) => code,
         Err(error) => return bad_code(error.to_string()),
     };
+
     // Opening every file now means that the confined process needs no access to the file system at
     // all.
     let open_max = rlimits::raise_open_files();
@@ -31,6 +33,7 @@ pub(super) fn serve(engine: &Engine, request: ExecuteRequest) -> Result<(), Sand
     for (hash, path) in &request.files {
         files.insert(*hash, open(path)?);
     }
+
     rlimits::apply(request.limits)?;
     system::confine()?;
     let module = match load(engine, code) {

@@ -49,6 +49,7 @@ pub(super) fn link(module: &Module) -> Result<InstancePre<Guest>, SandboxError> 
                 wasi::NAMESPACE
             ))
         })?;
+
         let params = function.params.chars().map(|kind| {
             if kind == 'I' {
                 ValType::I64
@@ -67,6 +68,7 @@ pub(super) fn link(module: &Module) -> Result<InstancePre<Guest>, SandboxError> 
             })
             .map_err(SandboxError::cannot("define a host function"))?;
     }
+
     linker
         .instantiate_pre(module)
         .map_err(|error| SandboxError::BadModule(format!("invalid import: {error:#}")))
@@ -86,11 +88,13 @@ fn call(
             .or(param.i64().map(|value| value as u64))
             .unwrap_or(0);
     }
+
     let memory = caller
         .data()
         .memory
         .or_else(|| caller.get_export(MEMORY).and_then(Extern::into_memory));
     caller.data_mut().memory = memory;
+
     let mut fuel_left = caller.get_fuel()?;
     let (bytes, guest) = match memory {
         Some(memory) => memory.data_and_store_mut(&mut caller),
@@ -121,11 +125,13 @@ pub(super) fn run(
         granted,
         reported: 0,
     };
+
     let mut store = Store::new(module.engine(), guest);
     store.limiter(|guest| &mut guest.limiter);
     // The yield makes the program leave WebAssembly after each slice, and the hook then sees its
     // exact fuel. This happens whatever the grant is, so a pause cannot change the result.
     store.call_hook(check_grant);
+
     let ended = block_on(async {
         store.fuel_async_yield_interval(Some(FUEL_SLICE))?;
         store.set_fuel(fuel)?;
@@ -136,6 +142,7 @@ pub(super) fn run(
         }
         start.call_async(&mut store, ()).await
     });
+
     // After a trap, this is the fuel at the last function call or slice boundary, which is the same
     // on every host.
     let fuel = limits.fuel
@@ -144,6 +151,7 @@ pub(super) fn run(
             .map_err(SandboxError::cannot("read the fuel"))?;
     let Guest { wasi, limiter, .. } = store.data();
     let exit = classify(ended, limiter, limits)?;
+
     // A program can pass its limit after the last fuel check. wasmtime then reports that no fuel is
     // left.
     let archive = wasi.archive(if fuel == limits.fuel {
@@ -175,6 +183,7 @@ fn check_grant(mut store: StoreContextMut<Guest>, transition: CallHook) -> wasmt
     if matches!(transition, CallHook::ReturningFromWasm) {
         return Ok(());
     }
+
     let used = store.data().fuel_limit - store.get_fuel()?;
     let guest = store.data_mut();
     let failed = |error| Error::new(Halt::Failed(error));
@@ -183,6 +192,7 @@ fn check_grant(mut store: StoreContextMut<Guest>, transition: CallHook) -> wasmt
             .and_then(|()| channel::receive())
             .map_err(failed)?;
     }
+
     if used.saturating_sub(guest.reported) >= PROGRESS_FUEL {
         guest.reported = used;
         channel::send(&Reply::Progress(used)).map_err(failed)?;
@@ -215,6 +225,7 @@ fn classify(
     let Err(error) = ended else {
         return Ok(Exit::Code(0));
     };
+
     let trap = match (error.downcast_ref::<Halt>(), error.downcast_ref::<Trap>()) {
         (Some(Halt::Exit(exit)), _) => return Ok(exit.clone()),
         (Some(Halt::Failed(error)), _) => return Err(error.clone()),
@@ -233,6 +244,7 @@ fn classify(
     let trap = trap.ok_or_else(|| {
         SandboxError::Stopped(format!("the program cannot run on this host: {error:#}"))
     })?;
+
     Ok(Exit::Trap(if limiter.has_refused {
         format!(
             "{trap}, after reaching the memory limit of {} bytes; raise --memory",

@@ -97,6 +97,7 @@ pub(super) fn detach() -> io::Result<()> {
 pub(super) fn attach_to_node(name: &CStr) -> io::Result<()> {
     process::set_parent_process_death_signal(Some(Signal::KILL))?;
     rustix::thread::set_name(name)?;
+
     // SAFETY: `worker::main` has no file open when it gets here, so no Rust value owns these
     // descriptors.
     if unsafe { libc::syscall(libc::SYS_close_range, 3, libc::c_uint::MAX, 0) } != 0 {
@@ -164,6 +165,7 @@ fn seccomp(is_loading: bool) -> Result<(), seccompiler::Error> {
             SeccompCondition::new(index, SeccompCmpArgLen::Dword, comparison, value as u64)?;
         SeccompRule::new(vec![condition]).map(|rule| vec![rule])
     };
+
     let mut rules: BTreeMap<_, _> = ALLOWED.iter().map(|call| (*call, Vec::new())).collect();
     rules.insert(
         libc::SYS_madvise,
@@ -175,6 +177,7 @@ fn seccomp(is_loading: bool) -> Result<(), seccompiler::Error> {
         libc::SYS_mmap,
         only(3, SeccompCmpOp::MaskedEq(uncounted), 0)?,
     );
+
     if is_loading {
         rules.extend(ALLOWED_WHILE_LOADING.iter().map(|call| (*call, Vec::new())));
         rules.insert(
@@ -182,6 +185,7 @@ fn seccomp(is_loading: bool) -> Result<(), seccompiler::Error> {
             only(0, SeccompCmpOp::Eq, libc::PR_SET_NO_NEW_PRIVS)?,
         );
     }
+
     let deny = SeccompAction::Errno(libc::EPERM as u32);
     let architecture = std::env::consts::ARCH.try_into()?;
     seccompiler::apply_filter(&BpfProgram::try_from(SeccompFilter::new(

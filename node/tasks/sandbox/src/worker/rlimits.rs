@@ -35,7 +35,8 @@ pub(super) fn apply(limits: ProcessLimits) -> Result<(), SandboxError> {
         (Resource::Fsize, 0),
         (Resource::Nproc, 0),
     ];
-    all.into_iter().try_for_each(|(resource, wanted)| {
+
+    for (resource, wanted) in all {
         // The soft limit of CPU time sends SIGXCPU, which tells the node why the worker ended. The
         // hard one kills it.
         let hard = if resource == Resource::Cpu {
@@ -53,6 +54,7 @@ pub(super) fn apply(limits: ProcessLimits) -> Result<(), SandboxError> {
                 maximum: Some(maximum),
             },
         )
-        .map_err(SandboxError::cannot("set the limits of the sandbox worker"))
-    })
+        .map_err(SandboxError::cannot("set the limits of the sandbox worker"))?;
+    }
+    Ok(())
 }

@@ -71,6 +71,7 @@ fn merge(segments: Vec<Segment>) -> Vec<Segment> {
             merged.push(segment);
             continue;
         };
+
         let end = address + segment.bytes.len();
         let gap = address.checked_sub(top).filter(|gap| *gap <= GAP_BYTES_MAX);
         if let Some((index, gap)) = open.zip(gap) {

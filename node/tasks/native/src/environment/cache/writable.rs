@@ -58,6 +58,7 @@ impl Caches {
         );
         let path = cache.entry_dir(key).join(PREFIX);
         let marker = marker_path(&cache.dir, key);
+
         let mut state = cache.state();
         let entry = match state.ready.iter().position(|entry| entry.key == key) {
             Some(position) => state.ready.remove(position),
@@ -70,6 +71,7 @@ impl Caches {
         let prefix = entry.prefix.clone();
         let bytes = entry.bytes;
         state.ready.push(entry);
+
         if bytes > cache.quota_bytes {
             return Err(Failure::unavailable(format!(
                 "the cache {} is full: it has {} MiB, but native.caches_mib is {}; the host \
@@ -80,6 +82,7 @@ impl Caches {
                 cache.quota_bytes >> 20
             )));
         }
+
         // The owner may have deleted the files, and a job may have removed the permissions.
         fs::create_dir_all(&path)?;
         grant_access(&path)?;
@@ -87,6 +90,7 @@ impl Caches {
             fs::write(&marker, 0_u64.to_le_bytes())?;
         }
         drop(state);
+
         let quota = Some(CacheQuota {
             bytes: cache.quota_bytes,
             marker: HostPath(marker),
@@ -111,6 +115,7 @@ impl Caches {
                 DISK_HEADROOM_BYTES.min(disk.f_blocks.saturating_mul(disk.f_frsize) / 10);
             headroom_bytes.saturating_sub(disk.f_bavail.saturating_mul(disk.f_frsize))
         });
+
         let mut state = cache.state();
         for entry in &mut state.ready {
             if let Ok(Ok(size)) =
@@ -119,12 +124,14 @@ impl Caches {
                 entry.bytes = u64::from_le_bytes(size);
             }
         }
+
         let victims = victims(&state.ready, cache.quota_bytes, disk_deficit_bytes);
         let evicted: Vec<_> = victims
             .into_iter()
             .map(|key| cache.evict(&mut state, key))
             .collect();
         drop(state);
+
         for result in evicted {
             match result {
                 Ok(path) => discard(&path),
@@ -144,10 +151,12 @@ fn victims(oldest_first: &[Entry], quota_bytes: u64, disk_deficit_bytes: u64) ->
             .map(|entry| entry.bytes)
             .fold(0, u64::saturating_add)
     };
+
     let (mut victims, fitting): (Vec<_>, Vec<_>) = oldest_first
         .iter()
         .partition(|entry| entry.bytes > quota_bytes);
     victims.retain(is_unused);
+
     let mut excess_bytes = total(&fitting)
         .saturating_sub(quota_bytes)
         .max(disk_deficit_bytes.saturating_sub(total(&victims)));

@@ -117,6 +117,7 @@ impl<'a> Copier<'a> {
         let writers = job
             .map(|job| observe::writers(job.init, &workspace.seen_as))
             .unwrap_or_default();
+
         let mut draft = Draft::default();
         let search = Search::of_running(workspace, self.launch.outputs, "".as_ref());
         for path in search.touched.keys().filter(|path| !path.is_empty()) {
@@ -131,6 +132,7 @@ impl<'a> Copier<'a> {
                 )?;
             }
         }
+
         search.run(&work, &mut |path, change| {
             let (entry, modified_ns) = match change {
                 Change::File(file) => {
@@ -138,6 +140,7 @@ impl<'a> Copier<'a> {
                     draft.count_content(metadata.len(), self.launch)?;
                     let stamp = Stamp::from(&metadata);
                     let copy = self.copy(&file, &metadata, job)?;
+
                     // A write through a mapping need not change the stamp, so an open file is
                     // copied again each time.
                     if writers.contains_key(path) || Stamp::from(&file.metadata()?) != stamp {
@@ -149,6 +152,7 @@ impl<'a> Copier<'a> {
                     } else if i128::from(stamp.changed_ns) < settled_ns {
                         draft.copies.insert(stamp, copy);
                     }
+
                     let is_executable = metadata.mode() & libc::S_IXUSR != 0;
                     (
                         SnapshotEntry::File {
@@ -174,6 +178,7 @@ impl<'a> Copier<'a> {
                 }
                 Change::Omitted(_) => return Ok(()),
             };
+
             draft.insert_parents(&work, path)?;
             draft.insert(format!("{FILES_PREFIX}{path}"), entry, modified_ns)
         })?;

@@ -90,6 +90,7 @@ impl Declarations {
                 .inotify
                 .insert(inotify::init(CreateFlags::CLOEXEC | CreateFlags::NONBLOCK)?),
         };
+
         let parent = work.directory(path.parent().unwrap_or(path))?;
         let parent = parent.as_fd().try_clone_to_owned()?;
         let flags = WatchFlags::MOVED_TO | WatchFlags::CREATE | WatchFlags::MODIFY;

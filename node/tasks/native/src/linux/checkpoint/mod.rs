@@ -87,6 +87,7 @@ impl<'a> Checkpointer<'a> {
             Some(resume) => restore::restore(launch, resume.tree.hash, workspace, channel, logs)?,
             None => None,
         };
+
         let path = plan.policy.path.as_deref();
         let is_confirmed = plan.resume.is_none_or(|resume| resume.is_confirmed);
         let [_, stderr] = logs;
@@ -110,6 +111,7 @@ impl<'a> Checkpointer<'a> {
             // A restored marker shows that the program uses that rule.
             declarations.covers(path, &stamps);
         }
+
         let interval = Duration::from_millis(plan.policy.interval_ms);
         Ok(Self {
             path,
@@ -148,6 +150,7 @@ impl<'a> Checkpointer<'a> {
         let Some(path) = self.path else {
             return Some(self.saved.clone());
         };
+
         let stamps = self.stamps(path)?;
         let before = self.quiescence.latest();
         // Reading `/proc` is slow, and a new writer matters only once it has written.
@@ -158,6 +161,7 @@ impl<'a> Checkpointer<'a> {
             observe::writers(init, &self.workspace.seen_as)
         };
         writers.retain(|name, _| Path::new(name).starts_with(path));
+
         let is_declared = self.declarations.covers(path, &stamps) && writers.is_empty();
         self.quiescence
             .observe(Observation { stamps, writers }, now, observe::load(init));
@@ -276,6 +280,7 @@ impl<'a> Checkpointer<'a> {
             .iter()
             .any(|(name, stamp)| stamp.bytes == 0 && self.saved.stamps.get(name) != Some(stamp));
         let is_declared = self.declarations.covers(path, &stamps);
+
         let is_confirmed = match obeyed.filter(|_| has_written).map(Exit::code) {
             _ if stamps.is_empty() => return None,
             _ if is_declared => true,
@@ -311,6 +316,7 @@ impl<'a> Checkpointer<'a> {
             }
             _ => Ok(()),
         };
+
         match self.copier.take(job, logs, check) {
             Ok(Some(snapshot)) => {
                 // Of two snapshots in one millisecond, the later one must win.
@@ -326,6 +332,7 @@ impl<'a> Checkpointer<'a> {
             Ok(None) => self.saved = save,
             Err(error) => self.warn(format!("a checkpoint was skipped: {error}")),
         }
+
         if let Some(omission) = self.copier.omission.take() {
             self.warn(omission);
         }

@@ -66,6 +66,7 @@ pub(super) fn stamps(work: &ConfinedDir, top: &str) -> io::Result<BTreeMap<Strin
             // A link, or a file that has just gone, shows in the stamp of its directory.
             Err(_) => continue,
         };
+
         has_file |= metadata.is_file();
         stamps.insert(path.to_string_lossy().into_owned(), Stamp::from(&metadata));
     }
@@ -82,6 +83,7 @@ pub(super) fn writers(init: Pid, work: &Path) -> BTreeMap<String, Writer> {
             .ok()?;
         Some(path.to_string_lossy().into_owned())
     };
+
     let mut writers = BTreeMap::new();
     for process in processes::list(init) {
         for descriptor in fs::read_dir(process.entry("fd"))
@@ -102,6 +104,7 @@ pub(super) fn writers(init: Pid, work: &Path) -> BTreeMap<String, Writer> {
                     .or_insert(writer);
             }
         }
+
         let Some(mappings) = processes::read(process.entry("maps")) else {
             continue;
         };

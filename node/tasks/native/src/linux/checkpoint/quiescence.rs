@@ -106,6 +106,7 @@ impl Quiescence {
             self.advance_clocks(now, load);
         }
         self.track_open_files(&seen);
+
         self.changes
             .retain(|path, _| seen.stamps.contains_key(path));
         for (path, stamp) in &seen.stamps {
@@ -120,6 +121,7 @@ impl Quiescence {
                     .insert(path.clone(), self.next_change(path, previous));
             }
         }
+
         self.latest = seen;
     }
 
@@ -177,6 +179,7 @@ impl Quiescence {
                 lasting: quiet,
             };
         }
+
         // A new file follows the rhythm of its directory, which it has just changed.
         let parent = path
             .rsplit_once('/')
@@ -200,6 +203,7 @@ impl Quiescence {
             let Some(&Stamp { inode, bytes, .. }) = seen.stamps.get(path) else {
                 continue;
             };
+
             // A file that has shrunk was opened again for the next save.
             let has_shrunk = self
                 .latest
@@ -211,6 +215,7 @@ impl Quiescence {
                     file.is_log || bytes.saturating_sub(file.initial_bytes) < LOG_GROWTH_BYTES_MAX;
                 file.inode == inode && !has_shrunk && is_slow
             };
+
             let opened = OpenFile {
                 inode,
                 initial_bytes: bytes,

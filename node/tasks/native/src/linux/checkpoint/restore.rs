@@ -39,18 +39,21 @@ pub(super) fn restore(
         Some((_, TreeEntry::Link(dir))) => dir.into(),
         _ => new_dir.clone(),
     };
+
     // Another host has chosen the paths, and an input may be a link to anywhere.
     let confined = |path: &str| {
         let parent = path.rsplit_once('/').map_or("", |(parent, _)| parent);
         work.directory(parent.as_ref())
             .map(|_| workspace.dir.work().join(path))
     };
+
     for (name, entry) in listing.entries() {
         disk::check_room(
             launch,
             &workspace.dir.0,
             entry.content().map_or(0, |content| content.size),
         )?;
+
         if let Some(Ok(target)) = name.strip_prefix(DELETED_PREFIX).map(confined) {
             remove_tree(&target)?;
         } else if let Some(path) = name.strip_prefix(FILES_PREFIX) {
@@ -60,6 +63,7 @@ pub(super) fn restore(
                 continue;
             }
             remove_tree(&target)?;
+
             match entry {
                 TreeEntry::Directory => fs::create_dir(&target)?,
                 TreeEntry::Link(text) => match Path::new(&text).strip_prefix(&old_dir) {
@@ -91,6 +95,7 @@ pub(super) fn restore(
             append(log, sources.file(tree, content)?)?;
         }
     }
+
     // Many programs continue from their newest file or directory.
     for (name, (_, modified_ns)) in listing.timed_entries() {
         if let Some((path, modified_ns)) = name.strip_prefix(FILES_PREFIX).zip(modified_ns) {
@@ -100,6 +105,7 @@ pub(super) fn restore(
             )?;
         }
     }
+
     Ok(warning(&listing, old_dir != new_dir))
 }
 
@@ -111,6 +117,7 @@ fn warning(listing: &Tree, has_moved: bool) -> Option<String> {
     {
         open.add(path);
     }
+
     let mut differences = Vec::new();
     if has_moved {
         differences

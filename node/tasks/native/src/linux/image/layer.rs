@@ -65,12 +65,14 @@ impl Read for Stream<'_> {
         let Section::Headers { left_bytes } = self.section.get() else {
             return self.inner.read(buffer);
         };
+
         let mut count = self.inner.read(buffer)?;
         // Some tools write neither the padding of the last file nor the zeros that end an archive.
         if count == 0 {
             buffer.fill(0);
             count = buffer.len();
         }
+
         let too_large = || {
             malformed(&format!(
                 "an entry has more than {HEADER_BYTES_MAX} bytes of headers"
@@ -120,6 +122,7 @@ pub(super) fn apply(launch: &Launch, file: File, bytes_max: u64) -> Result<u64, 
     } else {
         Box::new(file)
     };
+
     let headers = Section::Headers {
         left_bytes: HEADER_BYTES_MAX,
     };
@@ -134,6 +137,7 @@ pub(super) fn apply(launch: &Launch, file: File, bytes_max: u64) -> Result<u64, 
         left_bytes: bytes_max,
         written: BTreeSet::new(),
     };
+
     for entry in archive.entries().map_err(unreadable)? {
         let mut entry = entry.map_err(unreadable)?;
         match layer.add(&mut entry) {
@@ -148,6 +152,7 @@ pub(super) fn apply(launch: &Launch, file: File, bytes_max: u64) -> Result<u64, 
             }
         }
     }
+
     if layer.written.len() > UNFLUSHED_ENTRIES_MAX {
         let flushed = File::open("/").and_then(|root| Ok(rustix::fs::syncfs(root)?));
         flushed.map_err(|error| explain("cannot flush the files", &error))?;
@@ -233,6 +238,7 @@ impl Layer<'_> {
         if kind.is_file() && entry.path_bytes().ends_with(b"/") {
             kind = EntryType::Directory;
         }
+
         // Only a directory is merged. Writing into an existing file would change its other hard
         // links.
         match metadata(path)? {
@@ -240,6 +246,7 @@ impl Layer<'_> {
             Some(old) => remove(path, &old)?,
             None => {}
         }
+
         let mode = entry.header().mode()? & 0o1777;
         match kind {
             EntryType::Directory => fs::create_dir_all(path)?,
@@ -260,6 +267,7 @@ impl Layer<'_> {
             }
             _ => return Err(malformed("its type is not supported")),
         }
+
         if !kind.is_symlink() {
             fs::set_permissions(path, Permissions::from_mode(mode))?;
         }

@@ -44,6 +44,7 @@ pub(super) fn resolve(
             }
             continue;
         }
+
         // The name `/` starts again at the root.
         real.push(name);
         match locate(&real).read_link() {

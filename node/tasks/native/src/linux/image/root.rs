@@ -121,6 +121,7 @@ impl Grafts {
             .map(|(place, source)| (Path::new(place), PathBuf::from(source)));
         let writable = TEMP_DIRS.map(Path::new).into_iter().chain([work_dir]);
         let writable = writable.map(|dir| (dir, dir.to_owned()));
+
         for (place, source) in files.chain(links).chain(drivers).chain(writable) {
             let Some((parent, name)) = place.parent().zip(place.file_name()) else {
                 continue;
@@ -150,6 +151,7 @@ impl Grafts {
         if is_in_image {
             copy_entries(dir, &grafted)?;
         }
+
         for name in grafted {
             let path = dir.join(name);
             let target = below(Path::new(NEW_ROOT_DIR), &path);
@@ -162,6 +164,7 @@ impl Grafts {
                 }
                 continue;
             }
+
             fs::create_dir(target)?;
             let has_dir = || {
                 below(Path::new(SOURCE_DIR), &path)
@@ -190,6 +193,7 @@ fn copy_entries(dir: &Path, excluded: &BTreeSet<OsString>) -> io::Result<()> {
         if excluded.contains(&entry.file_name()) {
             continue;
         }
+
         let target = below(Path::new(NEW_ROOT_DIR), dir).join(entry.file_name());
         if entry.file_type()?.is_symlink() {
             symlink(entry.path().read_link()?, target)?;

@@ -67,6 +67,8 @@ fn confine(kept_descriptors: &[i32]) -> io::Result<()> {
     sys::close_descriptors(kept_descriptors)?;
     // At the time limit, the supervisor signals every process group but the helper's.
     process::setpgid(None, None)?;
+
+    // Make the image the root directory, so that no path in the layer can lead out of it.
     set_capabilities(
         None,
         CapabilitySets {
@@ -76,6 +78,7 @@ fn confine(kept_descriptors: &[i32]) -> io::Result<()> {
     )?;
     sys::unshare(libc::CLONE_NEWNS)?;
     sys::pivot_root(Path::new(SOURCE_DIR))?;
+
     let kept = CapabilitySet::DAC_OVERRIDE;
     set_capabilities(
         None,
@@ -85,6 +88,7 @@ fn confine(kept_descriptors: &[i32]) -> io::Result<()> {
             inheritable: CapabilitySet::empty(),
         },
     )?;
+
     // Otherwise the supervisor could not measure it.
     Ok(process::set_dumpable_behavior(DumpableBehavior::Dumpable)?)
 }
