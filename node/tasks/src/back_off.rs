@@ -24,15 +24,18 @@ pub(crate) async fn run(services: &Arc<Services>) {
         .await
         .is_some()
     {
+        // An idle host samples less often.
         let load = services.sandbox.foreign_load();
         if (load.running, load.waiting) == (0, 0) && skipped < IDLE_SKIPS {
             skipped += 1;
             continue;
         }
         skipped = 0;
+
         let sampled = Arc::clone(services);
         let before = services.resources.latest().offer;
         let resources = blocking(move || sampled.resources.sample(monotonic())).await;
+
         match (before.slots, resources.offer.slots) {
             (1.., 0) => {
                 tracing::info!(reason = %resources.offer.reason, "not accepting other nodes' jobs")
@@ -55,6 +58,7 @@ pub(crate) fn apply(
     if offer.slots > 0 {
         services.sandbox.offer(offer.slots, offer.state.is_busy());
     }
+
     let metrics = &services.metrics.resources;
     metrics.offered_slots.set(offer.slots.into());
     metrics

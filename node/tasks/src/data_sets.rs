@@ -103,6 +103,7 @@ impl DataSets {
             name: name.clone(),
             destination: name.to_string(),
         };
+
         let check = move || -> Result<_, DataDirError> {
             let place = Place::of(&dir)?;
             let wallets = data_home()
@@ -114,6 +115,7 @@ impl DataSets {
         let (link, place, hidden) = blocking(check)
             .await
             .map_err(|error| Failure::invalid(error.to_string()))?;
+
         runner.try_data_set(link).await?;
         self.change(|places| match places.insert(name.clone(), place.clone()) {
             Some(old) if old.dir != place.dir => Err(Failure::invalid(format!(
@@ -229,6 +231,7 @@ impl DataSets {
             )
             .ok()
         };
+
         self.probe(Some(name.clone()), link).await?.ok_or_else(|| {
             Failure::declined(format!(
                 "the directory of the data set {name} is missing, empty or unmounted; the host's \

@@ -26,6 +26,7 @@ pub(crate) async fn native_findings(services: &Services) -> Result<Vec<Finding>,
         .filter(|it| !it.is_temporary)
         .map(|it| it.name.as_str())
         .collect();
+
     let gpu_names = services
         .native
         .gpus()
@@ -33,6 +34,7 @@ pub(crate) async fn native_findings(services: &Services) -> Result<Vec<Finding>,
         .iter()
         .map(|gpu| gpu.name.as_str());
     let cards: Vec<_> = gpu_names.zip(services.sandbox.pool().gpus()).collect();
+
     Ok(vec![
         consent(settings, &names),
         confinement(
@@ -59,6 +61,7 @@ fn consent(settings: &NativeSettings, members: &[&str]) -> Finding {
             .of(Kind::Native, "other nodes may not run native jobs here")
             .with_remedy(format!("to allow them, run `{command} {who}`"));
     }
+
     let network = if settings.network {
         "with network access on request"
     } else {
@@ -68,6 +71,7 @@ fn consent(settings: &NativeSettings, members: &[&str]) -> Finding {
         "jobs are allowed for {}, {network}",
         settings.allow.join(", ")
     );
+
     let is_known = |entry: &str| {
         members.contains(&entry)
             || entry.parse::<AccountId>().is_ok()
@@ -93,6 +97,7 @@ fn confinement(
         None | Some(Confinement::Unconfined) if is_hosting => Severity::Warn,
         _ => Severity::Ok,
     };
+
     let gaps = enforcement.gaps();
     let text = if is_hosting && !gaps.is_empty() {
         format!("{enforcement}; a hostile job can {}", gaps.join(", and "))
@@ -100,6 +105,7 @@ fn confinement(
         enforcement.to_string()
     };
     let finding = severity.of(Kind::Confinement, text);
+
     let install = if is_restricted_by_apparmor {
         format!(
             "install bubblewrap, let AppArmor allow user namespaces for it alone with `echo \
@@ -109,6 +115,7 @@ fn confinement(
     } else {
         "install bubblewrap on Linux, allow user namespaces, and restart the node".to_owned()
     };
+
     match enforcement.confinement {
         None => finding.with_remedy(format!("to run them, {install}")),
         Some(Confinement::Unconfined) => finding.with_remedy(format!(
@@ -130,6 +137,7 @@ fn gpus(cards: &[(&str, GpuState)]) -> Finding {
     if cards.is_empty() {
         return Severity::Ok.of(Kind::Gpus, "none with an NVIDIA or AMD driver");
     }
+
     let describe = |(name, gpu): &(&str, GpuState)| match gpu.total_bytes >> 20 {
         0 => format!("{name} (memory unknown)"),
         total_mib => format!(
@@ -141,6 +149,7 @@ fn gpus(cards: &[(&str, GpuState)]) -> Finding {
         Kind::Gpus,
         cards.iter().map(describe).collect::<Vec<_>>().join(", "),
     );
+
     if let Some((name, gpu)) = cards.iter().find(|(_, gpu)| gpu.is_used_by_others()) {
         let mib = gpu.tolerated_bytes() >> 20;
         finding.with_remedy(format!(

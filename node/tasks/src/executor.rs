@@ -379,10 +379,12 @@ impl Executor {
         if let Some(inputs) = Inputs::if_verified(blobs, work, owner) {
             return Ok(inputs);
         }
+
         let mut trees = Vec::new();
         for tree in work.trees() {
             trees.push(Box::pin(self.listings.share_tree(blobs, owner, tree)).await?);
         }
+
         let mut files = Vec::new();
         for blob in work.files() {
             let mut lease = blobs.get_if_verified(owner, &blob);
@@ -392,6 +394,7 @@ impl Executor {
             }
             files.push(lease.ok_or(BlobError::Missing(blob.hash))?);
         }
+
         Ok(Inputs {
             requester: owner,
             files,
@@ -453,15 +456,18 @@ impl Executor {
         options: RunOptions,
     ) -> Result<Finished, Failure> {
         let _claimed = self.claim(inputs.requester, options.origin.reservation);
+
         // An at-most-once run cannot wait, and its effects may matter more than its output.
         if !options.chain.at_most_once {
             self.check_disk()?;
         }
+
         let (registration, file_queries) =
             self.live.register((inputs.requester, id), &options.gate);
         let live = &registration.run;
         let gate = options.gate.clone();
         let count_start = self.count_run_start(inputs.requester, work, &options);
+
         let mut run = Box::pin(async {
             match work {
                 Work::Job(job) => {
@@ -496,6 +502,9 @@ impl Executor {
                 Work::Call(call) => self.call_agent(id, call, inputs, &options).await,
             }
         });
+
+        // An interruption lets a native program end in its grace period. A kill does not wait for
+        // that.
         let killed = listed.killed();
         let interruptible = async {
             let reason = tokio::select! {
@@ -514,42 +523,18 @@ impl Executor {
             }
             Err(reason)
         };
+
         let finished = tokio::select! {
             biased;
             never = count_start => match never {},
             reason = killed => Err(reason),
             finished = interruptible => finished,
         };
+
         if gate.has_started() {
             self.count_run_end(work, &finished);
         }
-        let (outcome, wall_us, energy_mj) = match &finished {
-            Ok(Finished {
-                exit: Exit::Code(0),
-                wall_us,
-                energy,
-                ..
-            }) => (TaskOutcome::Completed, *wall_us, energy.energy_mj),
-            Ok(Finished {
-                exit: Exit::Stopped,
-                wall_us,
-                energy,
-                ..
-            }) => (TaskOutcome::Stopped, *wall_us, energy.energy_mj),
-            Ok(Finished {
-                wall_us, energy, ..
-            }) => (TaskOutcome::Failed, *wall_us, energy.energy_mj),
-            Err(Failure {
-                code: FailureCode::Preempted | FailureCode::Displaced,
-                ..
-            }) => (TaskOutcome::Stopped, 0, 0),
-            Err(failure) if failure.code.retry() == Retry::Later => (TaskOutcome::Refused, 0, 0),
-            Err(Failure {
-                code: FailureCode::Frozen | FailureCode::Forbidden,
-                ..
-            }) => (TaskOutcome::Refused, 0, 0),
-            Err(_) => (TaskOutcome::Stopped, 0, 0),
-        };
+        let (outcome, wall_us, energy_mj) = outcome_of(&finished);
         self.services
             .metrics
             .count_task(outcome, wall_us, energy_mj);
@@ -606,6 +591,7 @@ impl Executor {
         }: Displacer,
     ) -> Failure {
         let user = person.label(self.services.name_of(person.node));
+        tracing::debug!(%user, %purpose, "a job gave way to one with a higher priority");
         Failure::displaced(format!("the job gave way to a job of {user} for {purpose}"))
     }
 
@@ -622,6 +608,8 @@ impl Executor {
             .count_listings(&self.listings.checks, &job.mounts)
             .await;
         let trees = self.trees(&job.mounts, inputs).await?;
+
+        // A check must not be skipped because the queue is full, so it tries until it gets a place.
         loop {
             let meter = FuelMeter::new(fuel_max);
             let run = Box::pin(self.run_job(
@@ -649,6 +637,7 @@ impl Executor {
         job.check()
             .map_err(|error| Failure::declined(error.to_string()))?;
         check_listings(&job.mounts)?;
+
         let settings = &self.services.settings;
         let limits = [
             (
@@ -728,11 +717,13 @@ impl Executor {
             meter,
             gate,
         };
+
         let (execution, machine) = with_machine_usage(Box::pin(services.sandbox.run(run))).await;
         let execution = execution.map_err(|error| match error {
             SandboxError::Displaced(displacer) => self.displaced_by(displacer),
             other => other.into(),
         })?;
+
         let energy = self.energy.of_wasi(&execution, machine);
         let blobs = services.blobs.clone();
         let me = services.me();
@@ -747,5 +738,28 @@ impl Executor {
             peak_memory_bytes: execution.peak_memory_bytes,
             energy,
         })
+    }
+}
+
+/// Returns how a run counts in the metrics, with its wall time in µs and its energy in mJ.
+fn outcome_of(finished: &Result<Finished, Failure>) -> (TaskOutcome, u64, u64) {
+    match finished {
+        Ok(finished) => {
+            let outcome = match finished.exit {
+                Exit::Code(0) => TaskOutcome::Completed,
+                Exit::Stopped => TaskOutcome::Stopped,
+                _ => TaskOutcome::Failed,
+            };
+            (outcome, finished.wall_us, finished.energy.energy_mj)
+        }
+        Err(failure) => {
+            let outcome = match failure.code {
+                FailureCode::Preempted | FailureCode::Displaced => TaskOutcome::Stopped,
+                FailureCode::Frozen | FailureCode::Forbidden => TaskOutcome::Refused,
+                code if code.retry() == Retry::Later => TaskOutcome::Refused,
+                _ => TaskOutcome::Stopped,
+            };
+            (outcome, 0, 0)
+        }
     }
 }

@@ -21,6 +21,7 @@ pub(crate) async fn run(services: &Arc<Services>) {
             .filter(|gpu| gpu.is_used_by_others())
             .count()
     };
+
     let mut timer = shared_tick::interval(CHECK_EVERY);
     let mut read_at = monotonic();
     while services
@@ -32,9 +33,11 @@ pub(crate) async fn run(services: &Arc<Services>) {
         if monotonic().since_ms(read_at) < pool.gpu_memory_interval_ms() {
             continue;
         }
+
         let before = used_by_others();
         pool.set_gpu_memory(&services.native.gpus().read_memory().await);
         read_at = monotonic();
+
         let count = used_by_others();
         if count != before {
             tracing::info!(

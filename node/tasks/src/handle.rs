@@ -90,6 +90,8 @@ pub struct TaskHandle {
 pub fn start(services: Services, dir: &Path) -> Result<TaskHandle, StartError> {
     let inbox = services.control.accept(lanes::TASK)?;
     let services = Arc::new(services);
+
+    // Keep the host's offer up to date with the machine's load.
     back_off::apply(&services, &services.resources.latest());
     spawn_restarted("resources", Arc::clone(&services), |services| {
         Box::pin(back_off::run(services))
@@ -102,6 +104,8 @@ pub fn start(services: Services, dir: &Path) -> Result<TaskHandle, StartError> {
     spawn_restarted("job-caches", Arc::clone(&services), |services| {
         Box::pin(services.trim_caches())
     });
+
+    // The executor runs work, the host takes orders for it, and the verifier checks receipts.
     let (dialing, dialing_jobs) = mpsc::channel(DIALING_BACKLOG);
     let executor = Arc::new(Executor::new(
         Arc::clone(&services),
@@ -115,6 +119,8 @@ pub fn start(services: Services, dir: &Path) -> Result<TaskHandle, StartError> {
         Box::pin(host.sweep())
     });
     let verifier = Arc::new(Verifier::new(Arc::clone(&services), Arc::clone(&executor)));
+
+    // The requester's side resumes its stored tasks.
     let tasks = Arc::new(Tasks::open(
         Arc::clone(&services),
         Arc::clone(&host),
@@ -124,6 +130,7 @@ pub fn start(services: Services, dir: &Path) -> Result<TaskHandle, StartError> {
     spawn_restarted("revocations", Arc::clone(&tasks), |tasks| {
         Box::pin(tasks.sweep_tokens())
     });
+
     let tunnels = Arc::new(JobTunnels::new(Arc::clone(&tasks)));
     if services.kind().is_membership_closed() {
         let listener = services.tunnels().listen()?;
@@ -141,6 +148,7 @@ pub fn start(services: Services, dir: &Path) -> Result<TaskHandle, StartError> {
             Box::pin(context.follow_holdings())
         });
     }
+
     let (writer, calls) = Writer::open(&services.store, now());
     spawn("model-call-log", writer.run(services.shutdown.clone()));
     let pool = Arc::new(PoolView::new(Arc::clone(&tasks)));
@@ -156,6 +164,7 @@ pub fn start(services: Services, dir: &Path) -> Result<TaskHandle, StartError> {
         contexts,
         tunnels,
     };
+
     spawn_restarted("tasks", (inbox, handle.clone()), |(inbox, handle)| {
         Box::pin(handle.serve(inbox))
     });
@@ -238,11 +247,13 @@ impl TaskHandle {
             self.executor.check_confinement().await?;
             self.services.environments.check_servers(kind, text)?;
         }
+
         let resolved = self
             .services
             .environments
             .resolve(kind, text, python)
             .await?;
+
         // An upload is protected from eviction while the client prepares its task.
         let content = futures::stream::iter([Ok::<_, Infallible>(resolved.lock.into())]);
         let lock = self.uploads().upload(caller, content).await?;
@@ -425,6 +436,7 @@ impl TaskHandle {
             REQUESTS_MAX
         };
         let places = Arc::new(Semaphore::new(requests_max));
+
         while let Some(Some(mut inbound)) = self
             .services
             .shutdown
@@ -434,6 +446,7 @@ impl TaskHandle {
             let Some(call) = mesh30k_runtime::inbound::decode::<TaskCall>(&mut inbound) else {
                 continue;
             };
+
             let permit = inbound
                 .admit(&access::TASK.quota)
                 .map_err(|error| error.to_string())
@@ -454,8 +467,12 @@ impl TaskHandle {
             else {
                 continue;
             };
+
             match permit {
-                Err(reason) => reply.send(refuse(Failure::busy(reason))),
+                Err(reason) => {
+                    tracing::debug!(%peer, %reason, "task request rate limited");
+                    reply.send(refuse(Failure::busy(reason)));
+                }
                 Ok(permit) => {
                     let handle = self.clone();
                     spawn("task-request", async move {
@@ -485,6 +502,7 @@ impl TaskHandle {
             .and_then(|node| self.services.node(node));
         let from = from.ok_or_else(|| Failure::unavailable("the requester is not registered"))?;
         self.services.check_member(from.id)?;
+
         Ok(match call {
             TaskCall::Offer(request) => {
                 let offer = self.host.offer(from.id, request);

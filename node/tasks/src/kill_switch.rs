@@ -33,16 +33,14 @@ impl KillSwitch {
         let Some(record) = roster.agents.get(&agent) else {
             return Ok(());
         };
-        let denied = view
-            .policy()
-            .of_agent(agent, record.capabilities)
-            .map(PlacementError::Denied);
-        let frozen = || {
-            view.active()
-                .why(agent, record.cluster, mesh.now())
-                .map(PlacementError::Frozen)
-        };
-        denied.or_else(frozen).map_or(Ok(()), Err)
+
+        if let Some(denial) = view.policy().of_agent(agent, record.capabilities) {
+            return Err(PlacementError::Denied(denial));
+        }
+        match view.active().why(agent, record.cluster, mesh.now()) {
+            Some(freeze) => Err(PlacementError::Frozen(freeze)),
+            None => Ok(()),
+        }
     }
 
     /// Returns whether this node knows of a freeze that covers an agent, which may be on any host.

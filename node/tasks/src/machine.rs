@@ -41,6 +41,7 @@ impl Machine {
         let jobs = self.executor.jobs();
         let at_risk = self.host.runs_at_risk();
         let is_idle = jobs.is_empty() && at_risk.is_empty();
+
         let mut counts = BTreeMap::new();
         for run in at_risk
             .iter()
@@ -51,6 +52,7 @@ impl Machine {
         let uncollected = counts
             .into_iter()
             .map(|(requester, count)| UncollectedResults { requester, count });
+
         let is_drained = is_draining && is_idle;
         JobList {
             is_draining,

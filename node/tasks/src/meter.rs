@@ -85,6 +85,8 @@ pub(crate) async fn with_machine_usage<F: Future>(
     let Some((mut rapl, before_us)) = started else {
         return (work.await, None);
     };
+
+    // The counters wrap around, so they are read at intervals while the work runs.
     loop {
         let ended = timeout(READ_EVERY, &mut work).await;
         match (ended, rapl.read_uj()) {

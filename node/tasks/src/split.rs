@@ -163,6 +163,7 @@ impl<R: BufRead> Splitter<R> {
         let (head, rest) = self.reader.get_mut();
         let head = head.get_mut();
         rest.take(HEAD_BYTES).read_to_end(head)?;
+
         match (recognise(head), self.format) {
             (Some(content @ (Content::Compressed | Content::WideText)), _) => {
                 Err(SplitError::Unsuitable(content))
@@ -213,6 +214,7 @@ impl<R: BufRead> Splitter<R> {
                 break;
             }
         }
+
         match self.format {
             Format::Lines | Format::Csv => Ok(()),
             Format::Records(lines) => self.finish_lines(text, lines.get(), length_max),
@@ -300,6 +302,7 @@ fn recognise(head: &[u8]) -> Option<Content> {
     if head.contains(&0) || head.starts_with(b"%PDF-") {
         return Some(Content::Binary);
     }
+
     let text = head
         .strip_prefix("\u{feff}".as_bytes())
         .unwrap_or(head)
@@ -316,15 +319,10 @@ fn recognise(head: &[u8]) -> Option<Content> {
     {
         return Some(Content::WithHeader(name));
     }
+
     let mut lines = lines(text).map(<[u8]>::trim_ascii_end);
     let first = lines.next()?;
     let second = lines.next()?;
-    let is_sequence = |line: &[u8]| {
-        !line.is_empty()
-            && line
-                .iter()
-                .all(|byte| byte.is_ascii_alphabetic() || b"*-.".contains(byte))
-    };
     match first {
         [b'@', ..] if is_sequence(second) => {
             // A long read can fill the whole head.
@@ -342,6 +340,14 @@ fn recognise(head: &[u8]) -> Option<Content> {
         }
         _ => None,
     }
+}
+
+/// Returns whether a line could be a sequence of nucleotides or amino acids.
+fn is_sequence(line: &[u8]) -> bool {
+    !line.is_empty()
+        && line
+            .iter()
+            .all(|byte| byte.is_ascii_alphabetic() || b"*-.".contains(byte))
 }
 
 /// Tracks whether a growing CSV text ends inside a quoted field (RFC 4180). It visits only the

@@ -51,6 +51,7 @@ impl Verifier {
     ) -> Result<Attestation, Failure> {
         let services = &self.services;
         let report = &receipt.report;
+
         if services
             .ledger
             .reader()
@@ -67,6 +68,7 @@ impl Verifier {
         {
             return Err(Failure::declined("the receipt is not signed by its host"));
         }
+
         if !self.has_other_result(sender, report, job, ticket).await? {
             return Err(Failure::declined("the receipt is correct"));
         }
@@ -113,6 +115,7 @@ impl Verifier {
             check_offer(&self.services.resources.latest().offer)?;
             self.executor.check_not_draining()?;
         }
+
         self.executor.check_limits(&job)?;
         let bytes = job
             .blobs()
@@ -123,6 +126,7 @@ impl Verifier {
             );
             return Err(Failure::declined(reason));
         }
+
         let run = async {
             // The files are fetched first, so that a slow sender does not hold up other proofs.
             let inputs = self
@@ -140,6 +144,7 @@ impl Verifier {
                 )
                 .await
         };
+
         tokio::time::timeout(CHECK_TIMEOUT, run)
             .await
             .map_err(|_| too_slow())?

@@ -155,9 +155,11 @@ impl Attachment {
                 exit_code: None,
             });
         }
+
         if origin != Origin::Check && !self.breaker.admits(now_us, self.worker.queue_depth()) {
             return Err(WorkError::BreakerOpen);
         }
+
         let key = offer.key;
         self.worker.offer(now_us, id, offer)?;
         self.jobs.insert(

@@ -44,6 +44,7 @@ impl RequesterChecks {
                 _memory: None,
             });
         }
+
         let bytes = checks.memory_bytes().min(TOKEN_MEMORY_BYTES as usize) as u32;
         if let Ok(memory) = TOKEN_MEMORY.try_acquire_many(bytes) {
             return Ok(Self {
@@ -51,6 +52,7 @@ impl RequesterChecks {
                 _memory: Some(memory),
             });
         }
+
         // Only compiling reveals the size, and a request must not hold that memory while it waits.
         let rules = Vec::from(checks);
         let memory = TOKEN_MEMORY
@@ -120,10 +122,9 @@ impl Attached {
             }
         };
         let replies = join_all(questions.iter().map(|question| self.ask(question, callers))).await;
-        questions
-            .iter()
-            .zip(replies)
-            .for_each(|(question, replies)| verdict.on_replies(question, replies));
+        for (question, replies) in questions.iter().zip(replies) {
+            verdict.on_replies(question, replies);
+        }
         verdict
     }
 
@@ -137,6 +138,7 @@ impl Attached {
             .present(question.agent)
             .zip(self.kill_switch())
             .ok_or(NoReply::Absent)?;
+
         let deadline = Some(TimeMs(wall_ms()).plus_ms(AGENT_TIMEOUT.as_secs() * 1_000));
         let reply = |text: Vec<u8>| async move {
             // No check applies to this job's answer, so checking agents cannot form a loop.
@@ -156,6 +158,7 @@ impl Attached {
                 .await
                 .map(|done| done.output)
         };
+
         tokio::select! {
             biased;
             _ = kill_switch.stopped(agent) => Err(NoReply::Stopped),
@@ -216,14 +219,13 @@ impl JobChecks {
         self.attached.with(self.agent, |it| {
             let key = self.key.short();
             let now_us = monotonic_us();
-            verdict
-                .blocked
-                .iter()
-                .for_each(|reason| it.note(&format!("{key} blocked: {reason}")));
-            verdict
-                .flags
-                .iter()
-                .for_each(|reason| it.note(&format!("{key} flagged: {reason}")));
+            if let Some(reason) = &verdict.blocked {
+                it.note(&format!("{key} blocked: {reason}"));
+            }
+            for reason in &verdict.flags {
+                it.note(&format!("{key} flagged: {reason}"));
+            }
+
             if is_answer && it.breaker.record(now_us, verdict.is_clean()) {
                 let state = it
                     .breaker
@@ -233,14 +235,15 @@ impl JobChecks {
                 it.note(&state);
             }
         });
-        let flags = verdict
+
+        if let Some(reason) = verdict.blocked {
+            return Err(WorkError::Blocked(reason));
+        }
+        Ok(verdict
             .flags
             .iter()
             .map(|flag| format!("the owner's {flag}"))
-            .collect();
-        verdict
-            .blocked
-            .map_or(Ok(flags), |reason| Err(WorkError::Blocked(reason)))
+            .collect())
     }
 }
 

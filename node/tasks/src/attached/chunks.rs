@@ -58,6 +58,8 @@ impl Attached {
                 }
             })
         });
+
+        // Sending may wait for the requester, so it happens outside the lock.
         match streamed.unwrap_or(Err(WorkError::NoLease))? {
             Some((sender, chunk)) => sender.send(chunk).await.map_err(|_| WorkError::NoLease),
             None => Ok(()),

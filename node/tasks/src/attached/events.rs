@@ -69,6 +69,7 @@ impl Attached {
         let mut agents = self.subscribers_of(token);
         let mut poll = pin!(arrival.next_notices(session, request.after, wait));
         let connection = EventPoll::begin(self, token);
+
         while !agents.is_empty() {
             self.note_event_poll(&agents);
             let answer = timeout(POLL_INTERVAL, &mut poll).await;
@@ -116,6 +117,7 @@ fn to_api(
         }
         Instruction::Cancel => NoticeKind::Cancel,
     };
+
     if kind != NoticeKind::Cancel {
         notice
             .agents
@@ -172,6 +174,7 @@ impl Programs for EventPrograms {
         });
         let (name, token) =
             identity.ok_or_else(|| Miss::new(MissReason::NoProgram, "the agent was detached"))?;
+
         if !event.names.is_empty() && !event.names.contains(&name) {
             return Err(Miss::new(
                 MissReason::NoProgram,
@@ -184,6 +187,7 @@ impl Programs for EventPrograms {
                 format!("its allow list lacks {caller}"),
             ));
         }
+
         match self.attached.subscription(agent) {
             Some(subscription) => Ok(Handler::Program {
                 token,

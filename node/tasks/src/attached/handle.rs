@@ -83,6 +83,8 @@ impl Attached {
                 })
                 .collect(),
         );
+
+        // Counting from the clock keeps lease ids from repeating after a restart.
         let next_lease = AtomicU64::new(clock::wall_us().unsigned_abs());
         Self(Arc::new(Shared {
             owner,
@@ -163,6 +165,7 @@ impl Attached {
                 exit_code: None,
             });
         }
+
         self.with(agent, |it| it.check_takes_jobs()).transpose()?;
         // Refuse work until a lost agent checkpoint has been restored. Otherwise the program would
         // run without its state and then save incorrect state.
@@ -170,6 +173,7 @@ impl Attached {
         if origin != Origin::Trial && self.0.contexts.is_catching_up(agent) {
             return Err(WorkError::Absent);
         }
+
         let lease = LeaseId(self.0.next_lease.fetch_add(1, Ordering::Relaxed));
         let (sender, chunks) = mpsc::channel(1);
         let is_streamed = offer.endpoint.is_some();
@@ -187,6 +191,7 @@ impl Attached {
             ))
         });
         let (checks, other_stream) = offered.unwrap_or(Err(WorkError::Absent))?;
+
         let is_checked = !checks.is_empty() && origin != Origin::Check;
         let checks = is_checked.then(|| JobChecks {
             attached: self.clone(),
@@ -195,6 +200,7 @@ impl Attached {
             callers,
             checks,
         });
+
         self.0.changes.send_replace(());
         Ok(Pending {
             attached: self.clone(),
@@ -220,6 +226,7 @@ impl Attached {
         let is_full = |it: &mut Attachment| {
             it.worker.queue_depth() >= usize::from(it.registration.declared.slots)
         };
+
         loop {
             // A request to a model can be large, so it is copied only when a slot is free.
             let must_wait = offer.endpoint.is_some() && self.with(agent, is_full) == Some(true);
@@ -250,6 +257,7 @@ impl Attached {
     pub async fn next(&self, token: &str, wait: Duration) -> Result<Option<LeasedCall>, WorkError> {
         let token = id_of(token);
         let mut changes = self.0.changes.subscribe();
+
         let begin = |it: &mut Attachment| {
             it.check_takes_jobs()?;
             it.failure = None;
@@ -263,12 +271,14 @@ impl Attached {
             token,
             is_answered: false,
         };
+
         let lease = |it: &mut Attachment| {
             if self.0.contexts.delays_jobs(it.registration.declared.name) {
                 return None;
             }
             let (lease, offer) = it.worker.lease(monotonic_us())?;
             let context = it.bind_context(lease, &self.0.contexts);
+
             it.note(&format!(
                 "{} started, {} bytes",
                 offer.key.short(),
@@ -289,6 +299,7 @@ impl Attached {
                 offer,
             })
         };
+
         let job = timeout(wait, async {
             let _turn = turn.as_ref()?.lock().await;
             loop {
@@ -298,6 +309,7 @@ impl Attached {
                 changes.changed().await.ok()?;
             }
         });
+
         let job = job.await.ok().flatten();
         poll.answer();
         Ok(job)
@@ -533,6 +545,7 @@ impl Attached {
         self.0
             .contexts
             .set_agents(registrations.iter().map(|it| (it.agent, &it.declared)));
+
         let mut agents = self.agents();
         agents.retain(|agent, it| kept.get(agent) == Some(&it.registration.token));
         for registration in registrations {
@@ -544,6 +557,7 @@ impl Attached {
                 it.note("attached");
             }
         }
+
         *self.0.by_token.lock() = index_by_token(registrations);
         self.0.changes.send_replace(());
     }

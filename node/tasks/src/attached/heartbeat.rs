@@ -26,6 +26,7 @@ impl Attached {
                 .get(&id)
                 .is_some_and(|it| it.capabilities.contains(Capabilities::ATTACHED))
         };
+
         for report in reports
             .iter_mut()
             .filter(|report| is_attached(report.agent))
@@ -35,6 +36,7 @@ impl Attached {
                 report.callers = callers(roster, &it.registration.declared.allow);
                 it.registration.declared.takes_calls()
             });
+
             if has_state.is_none_or(|has_state| {
                 has_state && self.checkpoints().content(report.agent).is_none()
             }) {
@@ -67,6 +69,7 @@ impl Attachment {
         if declared.on_event {
             report.impedance.prepare_p95_us = u32::try_from(prepare_us.1).unwrap_or(u32::MAX);
         }
+
         let (p50_us, p95_us) = if declared.takes_calls() {
             self.work_us()
         } else {
@@ -76,11 +79,13 @@ impl Attachment {
         report.impedance.processing_p95_us = p95_us.min(MAX_DELAY_US);
         report.impedance.load.running =
             u32::try_from(self.worker.queue_depth()).unwrap_or(u32::MAX);
+
         report.reliability_ppm = record.reliability_ppm(now_us);
         report.drift_ppm = record.drift_ppm();
         report.name = Some(declared.name);
         report.price_uftns = declared.price_uftns.0;
         report.energy = declared.energy;
+
         if !self.worker.is_present(now_us) {
             report.state = AgentState::Offline;
         }

@@ -32,6 +32,7 @@ impl Attached {
     ) -> Result<Option<StartWindow>, WorkError> {
         let progress = self.renew_held(agent, lease)?;
         progress.send_if_modified(|progress| !std::mem::replace(&mut progress.is_ready, true));
+
         let Ok(at) = timeout(wait, self.await_notice(agent, lease, progress.subscribe())).await
         else {
             return Ok(None);
@@ -40,6 +41,7 @@ impl Attached {
         if progress.borrow().started.is_some() {
             return Err(WorkError::NoLease);
         }
+
         let late_us = BootTimeUs::now().since_us(at);
         if late_us > LATE_MAX_US {
             let reason = LaunchError::Late { late_us }.to_string();
@@ -54,6 +56,7 @@ impl Attached {
             )?;
             return Err(WorkError::NoLease);
         }
+
         let at_us = at.0.saturating_add(system_offset_us());
         Ok(Some(StartWindow {
             at_us,

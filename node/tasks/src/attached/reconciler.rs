@@ -103,10 +103,12 @@ impl AttachService {
             if is_unpaid && self.lacks_subscription(agents)? {
                 return Err(AttachError::Registration(unpaid.borrow().clone()));
             }
+
             let is_settled = is_unpaid || *self.is_reconciled.borrow();
             if is_settled && self.are_published(mesh, agents).await {
                 return Ok(());
             }
+
             // The program cannot poll before it has its token, and must not count as disconnected
             // meanwhile.
             self.attached()
@@ -135,6 +137,7 @@ impl AttachService {
             hosts: Some([self.me].into()),
         };
         let registry = mesh.search(&search, &mut Breadth::Narrow, |_| true).await;
+
         agents.iter().all(|agent| {
             let Some(subscription) = self.attached().subscription(*agent) else {
                 return true;
@@ -169,9 +172,11 @@ impl AttachService {
         } else {
             PRIVATE_CLASS_INTERVAL_MS
         };
+
         let mut is_reconciled = self.is_reconciled.subscribe();
         let mut backoff = Backoff::new(RETRY_PAUSE, RETRY_PAUSE_MAX).with_jitter(self.me.0);
         let mut classified_at = monotonic();
+
         loop {
             let compare = if monotonic().since_ms(classified_at) >= class_interval_ms {
                 classified_at = monotonic();
@@ -179,6 +184,7 @@ impl AttachService {
             } else {
                 Compare::Subscriptions
             };
+
             if let Err(error) = self.reconcile(compare).await {
                 tracing::warn!(rate_limited = true, %error, "cannot update attached agents on the ledger; will retry");
                 if matches!(
@@ -191,6 +197,7 @@ impl AttachService {
                 tokio::time::sleep(backoff.next_delay()).await;
                 continue;
             }
+
             backoff.reset();
             tokio::select! {
                 _ = is_reconciled.wait_for(|is| !*is) => {}
@@ -210,10 +217,12 @@ impl AttachService {
             if is_current {
                 self.detach_unregistered(&records);
             }
+
             let updates = diff(&records, &self.attached().observed(), compare);
             self.is_reconciled.send_replace(updates.is_empty());
             updates
         };
+
         for batch in updates.chunks(MAX_AGENTS_PER_BATCH) {
             self.submit(UpdateAgents {
                 agents: batch.to_vec(),

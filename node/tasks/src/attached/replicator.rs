@@ -145,6 +145,7 @@ impl Replicator {
             .is_frozen(agent, cluster, self.mesh.now())
             || self.mesh.health().mode() == Some(Mode::Emergency);
         let is_turn = schedule.set_paused(is_paused);
+
         let is_settled = || {
             own.is_settled(
                 agent,
@@ -155,8 +156,10 @@ impl Replicator {
         if !is_turn && !schedule.is_due(now, own.content(agent).is_none(), is_settled) {
             return;
         }
+
         let repaired = self.repair(agent, schedule.wait_for(now)).await;
         schedule.on_tried(now, matches!(repaired, Err(RepairError::Waiting { .. })));
+
         let journal = self.mesh.journal();
         let subject = Scope::Agent(agent);
         let trouble = match repaired {
@@ -179,6 +182,7 @@ impl Replicator {
             // Report only if a program is attached: a newly registered agent has no checkpoint yet.
             Err(error) => self.attached.row(agent).map(|_| error.to_string()),
         };
+
         if let Some(news) = trouble
             .as_ref()
             .filter(|_| trouble != schedule.last_reported)
@@ -196,12 +200,16 @@ impl Replicator {
         } else {
             None
         };
+
         let log = self.attached.log(agent);
         let (sealed, is_rewritten) = self
             .on_disk(move |own| own.save(agent, log))
             .await?
             .ok_or(RepairError::Disk)?;
         let version = sealed.version;
+
+        // Try the holders in order until enough of them have this version. Send it to those that
+        // lack it.
         let holders = self.holders(agent);
         let wanted = holders.len().min(COPIES);
         let mut copies = Vec::new();
@@ -217,6 +225,7 @@ impl Replicator {
                 break;
             }
         }
+
         let lacking = wanted - copies.len();
         own.set_copies(agent, version, copies.clone());
         let row = CheckpointRow {
@@ -245,12 +254,14 @@ impl Replicator {
         {
             return Err(RepairError::Behind);
         }
+
         let ask = |node| async move { (node, self.ask(node, Get { agent }).await) };
         let mut answers = join_all(self.holders(agent).into_iter().map(ask)).await;
         let silent = answers
             .iter()
             .filter(|(_, answer)| answer.is_none())
             .count();
+
         let folder = self.replica_dir.clone();
         // Put the local backup first. `max_by_key` picks the last maximum, so a holder's replica
         // wins if the versions are equal.
@@ -264,6 +275,7 @@ impl Replicator {
                 ),
             ),
         );
+
         let opened = answers.into_iter().filter_map(|(node, answer)| {
             let copy = answer??;
             Some((
@@ -273,6 +285,7 @@ impl Replicator {
             ))
         });
         let newest = opened.max_by_key(|(version, ..)| *version);
+
         let found = match &newest {
             Some((_, from, _)) if *from == Some(self.mesh.me()) => Found::InBackup,
             Some(_) => Found::AtHolder,
@@ -281,6 +294,7 @@ impl Replicator {
         if !wait_for.is_over(silent, found) {
             return Err(RepairError::Waiting { agent, silent });
         }
+
         let name = self.attached.row(agent).map(|row| row.name);
         let (version, from, content) = newest.unwrap_or((
             0,
@@ -297,6 +311,7 @@ impl Replicator {
             return Ok(None);
         }
         self.attached.on_restored(agent);
+
         if silent > 0 {
             let reason = format!(
                 "restored while {silent} of the replica holders were unreachable; a newer version \
@@ -309,6 +324,7 @@ impl Replicator {
                 reason,
             );
         }
+
         if from.is_none() {
             let dir = self.ledger.disk().path().to_owned();
             let loss = format!(
@@ -318,6 +334,7 @@ impl Replicator {
                 mesh30k_runtime::losses::record(&dir, &loss)
             });
         }
+
         from.map(Some).ok_or(RepairError::Gone)
     }
 

@@ -116,7 +116,8 @@ impl SavedAgents {
         let mut backoff = RestartDelay::default();
         let mut row = None::<SavedRow>;
         while let Some(revision) = self.revision(&file).await {
-            let mut now = row
+            // A new revision of the file starts without the old one's failure and backoff.
+            let mut current = row
                 .take()
                 .filter(|row| row.revision == revision && self.has_row(name))
                 .unwrap_or_else(|| {
@@ -134,25 +135,28 @@ impl SavedAgents {
                 name,
                 SavedRow {
                     is_running: true,
-                    ..now.clone()
+                    ..current.clone()
                 },
             );
+
             let Some(reason) = self.run(name, &file, revision).await else {
                 continue;
             };
-            if now.failure.as_ref() != Some(&reason) {
+
+            if current.failure.as_ref() != Some(&reason) {
                 tracing::warn!(agent = %name, reason = reason.as_str(), "saved agent stopped");
-                now.failure = Some(reason);
-                now.failed_at = Some(TimeMs(wall_ms()));
+                current.failure = Some(reason);
+                current.failed_at = Some(TimeMs(wall_ms()));
             }
             self.0.rows.lock().insert(
                 name,
                 SavedRow {
                     is_running: false,
-                    ..now.clone()
+                    ..current.clone()
                 },
             );
-            row = Some(now);
+            row = Some(current);
+
             let pause = backoff.after_crash(monotonic());
             // A changed file ends the pause early.
             let _ = timeout(pause, self.changed(name, &file, revision)).await;
@@ -175,12 +179,15 @@ impl SavedAgents {
             Ok(child) => child,
             Err(error) => return Some(format!("cannot start the agent's process: {error}")),
         };
+
         let stdin = child.stdin.take();
         let mut exit = Box::pin(exit_reason(&mut child));
         tokio::select! {
             reason = &mut exit => return self.is_unchanged(name, file, revision).await.then_some(reason),
             () = self.changed(name, file, revision) => {}
         }
+
+        // Closing its stdin asks the process to stop.
         drop(stdin);
         let has_exited = timeout(STOP_TIMEOUT, exit).await.is_ok();
         if !has_exited {
@@ -267,6 +274,7 @@ fn revision_of(file: &Path) -> io::Result<Option<Hash>> {
             .read_to_end(&mut bytes)?;
         Ok(Some(Hash::of(&bytes)))
     };
+
     match read() {
         Err(error) if error.kind() == ErrorKind::NotFound => Ok(None),
         // The agent's process reports this where the owner sees it, as it does for a file that is

@@ -139,6 +139,7 @@ impl AttachService {
             checkpoints,
             contexts,
         );
+
         let is_saved = |it: &AttachedRegistration| {
             folder
                 .parent()
@@ -150,6 +151,7 @@ impl AttachService {
             .filter(is_saved)
             .map(|it| it.token)
             .collect();
+
         Ok(Self {
             me,
             path,
@@ -180,6 +182,7 @@ impl AttachService {
         if allows_strangers && !declared.spend_uftns.is_zero() {
             return Err(AttachError::SpendsForAnyone(declared.name));
         }
+
         let mut registrar = self.registrar.lock().await;
         let group = std::slice::from_ref(&declared);
         let mut registrations = self.registrations_beside(group)?;
@@ -188,6 +191,7 @@ impl AttachService {
             .map(|registration| u64::from(registration.declared.slots))
             .sum();
         validate(&declared, SLOTS_MAX.saturating_sub(slots))?;
+
         let agent = if declared.takes_calls() {
             self.choose_agent_id(&mut registrar, &declared, &registrations)
                 .await?
@@ -198,6 +202,7 @@ impl AttachService {
                     .await?,
             )?
         };
+
         let token = tokens::fresh()?;
         registrations.push(AttachedRegistration {
             agent,
@@ -224,11 +229,13 @@ impl AttachService {
                 return Err(AttachError::NotForGroup(declared.name));
             }
         }
+
         let mut registrar = self.registrar.lock().await;
         let mut registrations = self.registrations_beside(&group)?;
         let agents = self
             .choose_subscriber_ids(&mut registrar, &group, &registrations)
             .await?;
+
         let token = tokens::fresh()?;
         for (&agent, declared) in agents.iter().zip(group) {
             registrations.push(AttachedRegistration {
@@ -281,6 +288,7 @@ impl AttachService {
         {
             return Ok(());
         }
+
         let _one_at_a_time = self.registrar.lock().await;
         let others = self
             .attached
@@ -291,6 +299,7 @@ impl AttachService {
             terms,
             SLOTS_MAX.saturating_sub(others.map(|it| u64::from(it.declared.slots)).sum()),
         )?;
+
         self.attached.with(agent, |it| {
             let declared = &mut it.registration.declared;
             (declared.price_uftns, declared.allow, declared.slots) = terms_of(terms);
@@ -347,11 +356,13 @@ impl AttachService {
                 .row(*agent)
                 .is_none_or(|row| row.takes_calls())
         });
+
         self.commit(&self.registrations_without(name))?;
-        with_state
-            .iter()
-            .try_for_each(|agent| self.attached.checkpoints().reset(*agent, name))?;
+        for agent in with_state {
+            self.attached.checkpoints().reset(agent, name)?;
+        }
         drop(one_at_a_time);
+
         if was_subscriber {
             self.await_reconciled().await;
         }
@@ -392,6 +403,9 @@ impl AttachService {
             .map(|registration| registration.agent)
             .collect();
         let is_lost = |agent: &AgentId| checkpoints.content(*agent).is_none();
+
+        // Give lost checkpoints some time to be restored, because one of them may belong to this
+        // name.
         let was_fenced = self.ledger.reader().store().fence() != Ok(None);
         let mut known = self.ids_with(Some(declared.skill))?;
         for _ in 0..RESTORE_PAUSES {
@@ -402,6 +416,7 @@ impl AttachService {
                 known = self.ids_with(Some(declared.skill))?;
             }
         }
+
         let free = &known - &taken;
         // In this order, a checkpoint that is restored meanwhile is found by one of the two
         // searches.
@@ -416,12 +431,14 @@ impl AttachService {
         if let Some(agent) = checkpoints.find_in_backup(&self.replica_dir, &lost, declared.name)? {
             return Ok(agent);
         }
+
         // A fenced node restores no checkpoints, and the agent may be younger than the backup.
         if was_fenced && !lost.is_empty() {
             let reason =
                 "this node is still restoring the state of its agents; try again in a minute";
             return Err(AttachError::Registration(reason.to_owned()));
         }
+
         let blank = free.into_iter().find(|agent| {
             checkpoints
                 .content(*agent)
@@ -479,6 +496,7 @@ impl AttachService {
             .map(|registration| registration.agent)
             .collect();
         let mut free = self.attached.checkpoints().unnamed(&known - &taken);
+
         while free.len() < group.len() {
             let capabilities = Capabilities::ATTACHED.union(Capabilities::ACTUATE);
             let added = self
@@ -488,6 +506,7 @@ impl AttachService {
             // After a lost fork, the ledger hands out the ids of other agents again.
             free = self.attached.checkpoints().unnamed(&known - &taken);
         }
+
         let replaced = self
             .attached
             .rows()
@@ -495,6 +514,7 @@ impl AttachService {
             .filter(|row| free.remove(&row.agent));
         let previous: BTreeMap<AgentName, AgentId> =
             replaced.map(|row| (row.name, row.agent)).collect();
+
         let choose = |declared: &Declaration| {
             previous
                 .get(&declared.name)
@@ -522,12 +542,14 @@ impl AttachService {
         if let Some(reason) = self.ledger.health().stalled() {
             return Err(AttachError::Registration(reason));
         }
+
         // If the attach fails or is cancelled from here on, the new ids must lose their
         // subscriptions.
         self.is_reconciled.send_replace(false);
         let skill = Skill::of(capabilities);
         let class = skill.unwrap_or(Skill::Run).class();
         let find = || self.ids_with(skill).map(|all| Vec::from_iter(&all - known));
+
         let mut added = find()?;
         let mut failures = 0;
         while added.len() < count {
@@ -539,6 +561,7 @@ impl AttachService {
                 tokio::time::sleep(RETRY_PAUSE).await;
             }
             added = find()?;
+
             failures += usize::from(added.len() <= added_before);
             if failures == REGISTER_TRIES {
                 submitted.map_err(|reason| AttachError::Registration(reason.to_string()))?;
@@ -583,6 +606,7 @@ impl AttachService {
         if let Some(repeated) = group.iter().find(|declared| !names.insert(declared.name)) {
             return Err(AttachError::Duplicate(repeated.name));
         }
+
         let mut registrations = self.attached.registrations();
         let is_orphan = |agent| {
             registrations
@@ -596,6 +620,7 @@ impl AttachService {
         {
             return Err(AttachError::Taken(row.name));
         }
+
         registrations.retain(|registration| !names.contains(&registration.declared.name));
         Ok(registrations)
     }
@@ -628,6 +653,7 @@ fn validate(declared: &Declaration, free_slots: u64) -> Result<(), AttachError> 
     if declared.checks.agents().any(|name| name == declared.name) {
         return Err(AttachError::ChecksItself(declared.name));
     }
+
     within(
         "the number of tools",
         declared.tools.len() as u64,
@@ -647,6 +673,7 @@ fn validate(declared: &Declaration, free_slots: u64) -> Result<(), AttachError> 
         0,
         ALLOWED_MAX,
     )?;
+
     let is_model = declared.skill == Skill::Infer || declared.model.is_some();
     if declared.on_event && (is_model || !declared.tools.is_empty()) {
         return Err(AttachError::CannotSubscribe(declared.name));
@@ -657,6 +684,7 @@ fn validate(declared: &Declaration, free_slots: u64) -> Result<(), AttachError> 
             skill: declared.skill,
         });
     }
+
     match declared.events_per_hour {
         Some(_) if !declared.on_event => Err(AttachError::NotSubscribed(declared.name)),
         Some(limit) => within("events_per_hour", u64::from(limit), 1, EVENTS_PER_HOUR_MAX),

@@ -45,6 +45,7 @@ impl EncryptedCheckpoint {
                 },
             )
             .map_err(|error| io::Error::other(error.to_string()))?;
+
         let unsummed = Self {
             agent,
             version,
@@ -112,6 +113,7 @@ pub(crate) fn files(folder: &Path) -> Result<Vec<(AgentId, u64)>, FileError> {
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(Vec::new()),
         entries => entries.map_err(unreadable)?,
     };
+
     let mut files = Vec::new();
     for entry in entries {
         let entry = entry.map_err(unreadable)?;

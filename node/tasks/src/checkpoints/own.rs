@@ -181,14 +181,19 @@ impl Checkpoints {
         let Some(entry) = self.entry(agent) else {
             return Ok(None);
         };
+
         let file = match EncryptedCheckpoint::read(&self.0.folder, agent) {
             Ok(Some(file)) if file.version == entry.version => Some(file),
             // The newest version is in memory, so rewriting an unreadable file loses nothing.
             Ok(_) | Err(_) => None,
         };
         let is_damaged = file.is_none();
+
         let sealed = if log.is_empty() || log == entry.content.log {
-            file.map_or_else(|| self.write(agent, entry.version, entry.content), Ok)?
+            match file {
+                Some(file) => file,
+                None => self.write(agent, entry.version, entry.content)?,
+            }
         } else {
             self.write(
                 agent,

@@ -13,26 +13,27 @@ const HOLDERS_MAX: usize = 5;
 /// Returns the nodes that may hold an attached agent's replicas, in order of preference. The voters
 /// of the agent's sector come first, followed by the sector's oldest nodes.
 pub(crate) fn holders(roster: &Roster, agent: AgentId) -> Vec<NodeId> {
-    let of_attached = || {
-        let agent = roster
-            .agents
-            .get(&agent)
-            .filter(|it| it.capabilities.contains(Capabilities::ATTACHED))?;
-        let sector = roster.sectors.get(&agent.cluster.sector)?;
-        let others = sector
-            .nodes
-            .iter()
-            .filter(|node| !sector.voters.contains(node) && roster.is_connectable(**node));
-        Some(
-            sector
-                .voters
-                .iter()
-                .chain(others)
-                .copied()
-                .filter(|node| *node != agent.node)
-                .take(HOLDERS_MAX)
-                .collect(),
-        )
+    let attached = roster
+        .agents
+        .get(&agent)
+        .filter(|it| it.capabilities.contains(Capabilities::ATTACHED));
+    let Some(agent) = attached else {
+        return Vec::new();
     };
-    of_attached().unwrap_or_default()
+    let Some(sector) = roster.sectors.get(&agent.cluster.sector) else {
+        return Vec::new();
+    };
+
+    let others = sector
+        .nodes
+        .iter()
+        .filter(|node| !sector.voters.contains(node) && roster.is_connectable(**node));
+    sector
+        .voters
+        .iter()
+        .chain(others)
+        .copied()
+        .filter(|node| *node != agent.node)
+        .take(HOLDERS_MAX)
+        .collect()
 }

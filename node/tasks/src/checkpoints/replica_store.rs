@@ -75,6 +75,7 @@ impl ReplicaStore {
                 reply.refuse(&over.to_string());
                 continue;
             }
+
             let held = self.clone();
             let peer = inbound.peer;
             let answered = spawn_blocking("checkpoint-copy", move || held.answer(&peer, request));
@@ -92,9 +93,11 @@ impl ReplicaStore {
         let (ReplicaRequest::Verify { agent }
         | ReplicaRequest::Get { agent }
         | ReplicaRequest::Put(EncryptedCheckpoint { agent, .. })) = request;
+
         let roster = self.roster.load();
         let host = host_of(&roster, agent).filter(|host| roster.node_of(peer) == Some(*host));
         let host = host.ok_or(Refusal::NotHost(agent))?;
+
         let copy = EncryptedCheckpoint::read(&self.folder, agent).map_err(disk_failure)?;
         match request {
             ReplicaRequest::Verify { .. } => Ok(Verify::answer(&copy.map(|copy| copy.version))),
@@ -123,6 +126,7 @@ impl ReplicaStore {
         if self.disk.is_read_only() {
             return Err(Refusal::Disk);
         }
+
         let stored = files(&self.folder).map_err(disk_failure)?;
         let replaced_bytes = stored
             .iter()
@@ -132,6 +136,7 @@ impl ReplicaStore {
         if growth_bytes > 0 && !self.disk.has_room_for(growth_bytes) {
             return Err(Refusal::Disk);
         }
+
         let others = stored.iter().copied().filter(|(other, _)| *other != agent);
         if !has_capacity(
             others.map(|(other, bytes)| (host_of(roster, other) == Some(host), bytes)),
@@ -142,11 +147,12 @@ impl ReplicaStore {
             let unwanted = stored
                 .iter()
                 .filter(|(it, _)| !is_holder(*it) && host_of(roster, *it) != Some(self.me));
-            unwanted.for_each(|(other, _)| {
-                drop(std::fs::remove_file(self.folder.join(other.to_string())))
-            });
+            for (other, _) in unwanted {
+                drop(std::fs::remove_file(self.folder.join(other.to_string())));
+            }
             return Err(Refusal::Full);
         }
+
         private_file::replace(&self.folder.join(agent.to_string()), bytes).map_err(disk_failure)
     }
 }

@@ -72,6 +72,7 @@ impl Executor {
             cpus: row.slots.into(),
             ..Capacity::default()
         };
+
         let create = || Pool::new(slots, Capacity::default(), WAITING_MAX);
         let mut pools = self.calls.pools.lock();
         let pool = pools.entry(agent).or_insert_with(create);
@@ -146,6 +147,7 @@ impl Executor {
                 call.name
             )));
         }
+
         let key = Hash::derive(
             "mesh30k work key v1",
             &[id.task.as_bytes(), &id.part.to_le_bytes()],
@@ -161,11 +163,13 @@ impl Executor {
             at_most_once,
             ..Offer::new(OfferKind::Task, key, Vec::new())
         };
+
         let (slot, mut pending) = tokio::select! {
             biased;
             pending = self.take_slot(call, offer, inputs, options) => pending?,
             refusal = self.wait_is_futile(call, options, deadline) => return Err(refusal),
         };
+
         // Only free runs are withdrawable. A failed run is not paid, so a paying requester must not
         // get its stdout.
         let shares_logs = !self.services.kind().is_work_paid() && options.is_withdrawable;
@@ -173,6 +177,7 @@ impl Executor {
         let (exit, done, stderr) = outcome.map_err(|error| error.into_failure(call.agent))?;
         drop(pending);
         drop(slot);
+
         if exit == Exit::Code(0)
             && options
                 .gate
@@ -185,6 +190,7 @@ impl Executor {
             );
             return Err(Failure::failed(reason));
         }
+
         let input_bytes = call.input.size as usize;
         let usage = (call.skill == Skill::Infer)
             .then(|| Usage::plausible(done.usage, input_bytes, done.output.len()));
@@ -200,6 +206,7 @@ impl Executor {
             },
             None => Energy::of_class(call.skill.class(), done.wall_us),
         };
+
         let bytes = archive(exit.clone(), &done.output, stderr.as_bytes());
         Ok(Finished {
             output: Archive::of_bytes(bytes, &self.services.blobs, self.services.me()).await?,
@@ -234,6 +241,7 @@ impl Executor {
                 reserved,
             )
             .await?;
+
         let path = inputs.path(&call.input.hash)?;
         offer.input = blocking(move || fs::read(path)).await?;
         let origin = attached::Origin::of(
@@ -241,6 +249,7 @@ impl Executor {
                 .node(inputs.requester)
                 .map(|node| node.account),
         );
+
         let mut changes = attached.changes().subscribe();
         loop {
             // Another program may have taken the agent's id during the wait.
@@ -250,6 +259,7 @@ impl Executor {
             {
                 return Err(WorkError::Absent.into_failure(call.agent));
             }
+
             let hold = options.gate.progress().cloned();
             match options
                 .gate
@@ -276,6 +286,7 @@ impl Executor {
     ) -> Failure {
         let is_nested = options.chain.is_nested();
         let may_queue = options.is_withdrawable && !options.chain.must_not_queue;
+
         loop {
             sleep(CHECK_EVERY).await;
             // Two jobs may each hold the slot that the other needs. A requester waits for a busy

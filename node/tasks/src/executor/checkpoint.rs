@@ -135,6 +135,7 @@ impl Importer {
         self.staging.prune(snapshot)?;
         let copies = snapshot.copies();
         self.imported.retain(|copy, _| copies.contains(copy));
+
         let mut entries = BTreeMap::new();
         for (path, (entry, modified_ns)) in &snapshot.entries {
             let entry = match entry {
@@ -147,6 +148,7 @@ impl Importer {
             };
             entries.insert(path.clone(), (entry, *modified_ns));
         }
+
         let listing = self.blobs.temp_file();
         fs::write(listing.path(), Tree::with_times(&entries)?.to_bytes())?;
         let root = self.blobs.import_result(self.me, listing.path())?;

@@ -105,6 +105,7 @@ impl JobTable {
     pub fn enter(self: &Arc<Self>, job: NewJob) -> Result<ListedJob, Failure> {
         let mut state = self.state();
         state.check(job.run.map(|run| (job.person.node, run)), job.may_be_nested)?;
+
         state.last_id += 1;
         let id = state.last_id;
         let (interrupt, interruption) = oneshot::channel();
@@ -118,6 +119,7 @@ impl JobTable {
             kill,
         };
         state.entries.insert(id, entry);
+
         Ok(ListedJob {
             id,
             table: Arc::clone(self),

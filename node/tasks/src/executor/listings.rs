@@ -138,6 +138,7 @@ pub(crate) fn check_task_listings(shared: &[Mount], parts: &[PartSpec]) -> Resul
         .max()
         .unwrap_or(0);
     check_bytes(listing_bytes(shared).saturating_add(part_bytes))?;
+
     let mounts = parts.iter().flat_map(|part| &part.mounts).chain(shared);
     let trees: BTreeSet<_> = mounts.map(|mount| mount.tree).collect();
     let bytes = trees

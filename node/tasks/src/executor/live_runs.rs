@@ -97,6 +97,7 @@ impl Executor {
             gate.progress()
                 .is_none_or(|progress| progress.borrow().started.is_some())
         };
+
         let run = self
             .live
             .get(&key)

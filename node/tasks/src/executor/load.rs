@@ -23,6 +23,7 @@ impl Executor {
         let roster = self.services.ledger.reader().roster();
         let job_load = self.services.sandbox.pool().load(true);
         let mut totals = self.totals.lock().clone();
+
         for report in reports {
             let Some(agent) = roster.agents.get(&report.agent) else {
                 continue;

@@ -82,6 +82,7 @@ impl ModelLimits {
                 self.gpu_bytes.len()
             )));
         }
+
         let share_bytes_max = self.gpu_bytes.last().copied().unwrap_or(0);
         match needs.gpu {
             GpuNeed::Share { bytes } if bytes.max(1) > share_bytes_max => {
@@ -115,6 +116,7 @@ impl Executor {
     ) -> Result<ModelReservation, Failure> {
         let services = &self.services;
         self.model_limits().check(wanted)?;
+
         let (gpus, gpu_share_bytes) = match wanted.gpu {
             GpuNeed::None => (0, None),
             GpuNeed::Share { bytes } => (0, Some(bytes)),
@@ -125,6 +127,7 @@ impl Executor {
             memory_bytes: wanted.memory_bytes,
             gpus,
         };
+
         // The model has its own fair share, so that it does not delay the owner's jobs.
         let person = Person {
             node: services.me(),
@@ -142,6 +145,7 @@ impl Executor {
             gate: gate.clone(),
             may_be_nested: false,
         })?;
+
         let claim = Claim {
             person,
             priority: DEFAULT_PRIORITY,
@@ -154,6 +158,7 @@ impl Executor {
         // Otherwise the runtime could make a busy task yield, although there is room.
         let grant = unconstrained(listed.unless_interrupted(granted)).await?;
         gate.start()?;
+
         let variables = services.native.gpus().select(&grant.gpus()).variables();
         Ok(ModelReservation {
             listed,

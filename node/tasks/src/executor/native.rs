@@ -60,6 +60,8 @@ impl Executor {
         wanted
             .check()
             .map_err(|error| Failure::invalid(error.to_string()))?;
+
+        // First check that the person may run such jobs here.
         let access = Access::Native {
             needs_network: wanted.needs_network,
             data: wanted.data.clone(),
@@ -71,6 +73,8 @@ impl Executor {
         if wanted.needs_confinement {
             self.check_required_confinement().await?;
         }
+
+        // Then check that this machine has what the job needs.
         self.data_sets.links(&wanted.data).await?;
         let needs = self.needs(&wanted.resources, is_foreign)?;
         let fingerprint = match &wanted.environment {
@@ -86,6 +90,7 @@ impl Executor {
                     .await?
             }
         };
+
         if let Some(option) = wanted
             .connectivity
             .option()
@@ -99,10 +104,13 @@ impl Executor {
         if let Some(environment) = &wanted.environment {
             services.environments.check(environment).await?;
         }
+
+        // The remaining obstacles are temporary.
         self.check_not_draining()?;
         if let Some(disk_full) = services.ledger.disk().refusal() {
             return Err(Failure::unavailable(disk_full));
         }
+
         let pool = services.sandbox.pool();
         let (slots, queued) =
             pool.slots_and_load(needs, wanted.resources.gpu_memory_bytes, is_foreign);
@@ -160,6 +168,7 @@ impl Executor {
             self.check_required_confinement().await?;
         }
         let needs = self.needs(&job.resources, is_foreign)?;
+
         options.gate.thawed().await;
         // Building an environment can take minutes, during which the job must not hold cores.
         let prefix = match &job.environment {
@@ -186,6 +195,7 @@ impl Executor {
             ),
             None => None,
         };
+
         let person = self.shareholder(inputs.requester, options.origin.token);
         let reserved = self.reserved_ticket(inputs.requester, options.origin.reservation);
         let claim = Claim {
@@ -197,6 +207,7 @@ impl Executor {
             is_foreign,
         };
         let grant = services.sandbox.pool().acquire(claim, reserved).await?;
+
         let mut links = self.data_sets.links(&job.data).await?;
         let caches = self
             .lease_caches(
@@ -208,8 +219,11 @@ impl Executor {
             )
             .await?;
         links.extend(caches.iter().map(|cache| cache.link.clone()));
+
+        // A freeze may have begun while the job was queued.
         options.gate.thawed().await;
         options.gate.start()?;
+
         // The part may need less. If not, its helper reports the full disk.
         drop(services.blobs.make_disk_room(DISK_HEADROOM_BYTES));
         let output = services.blobs.temp_file();
@@ -221,6 +235,7 @@ impl Executor {
             .map(|_| Importer::new(services, options))
             .transpose()?
             .unzip();
+
         if job.connectivity.is_dialing() {
             let job = DialingJob {
                 key: (inputs.requester, id),
@@ -232,6 +247,7 @@ impl Executor {
                 .await
                 .map_err(|_| Failure::unavailable("the host serves no tunnels"))?;
         }
+
         let run = NativeRun {
             // A requester chooses its tasks' ids, so the id alone must not open another person's
             // sandbox.
@@ -259,6 +275,7 @@ impl Executor {
             stop: stopped,
             hold: options.gate.progress().cloned(),
         };
+
         let cards = if job.resources.gpu_memory_bytes.is_some() {
             1
         } else {
@@ -273,6 +290,7 @@ impl Executor {
                 PARKED_MAX
             }
         });
+
         let running = async {
             tokio::select! {
                 measured = with_machine_usage(Box::pin(services.native.run(run))) => measured,
@@ -363,16 +381,19 @@ impl Executor {
                 limit_bytes >> 20
             )));
         }
+
         let pool = self.services.sandbox.pool();
         if let Some(wanted_bytes) = request.gpu_memory_bytes {
             check_gpu_memory(wanted_bytes, &pool.gpus())?;
         }
+
         let machine = pool.capacity(false);
         let foreign_limit = Capacity {
             cpus: self.services.resources.limits().cores,
             ..pool.capacity(true)
         };
         let limit = if is_foreign { foreign_limit } else { machine };
+
         let needs = request.on(limit);
         let options = as_options(request);
         if limit.contains(needs) {

@@ -181,6 +181,7 @@ impl Executor {
             node: requester,
             token: wanted.token,
         });
+
         let account_priority = || self.priority_of_node(requester, wanted.purpose);
         let claim = |priority, needs| Claim {
             person,
@@ -190,6 +191,7 @@ impl Executor {
             is_foreign,
             giving_way: GivingWay::Never,
         };
+
         match &wanted.program {
             OfferFor::Native(requirements) => {
                 self.native_offer(

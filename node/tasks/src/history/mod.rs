@@ -158,6 +158,7 @@ impl History {
             if !filter.matches(&status, is_own) {
                 continue;
             }
+
             page.queued += usize::from(status.state == TaskState::Queued);
             page.running += usize::from(status.state == TaskState::Running);
             if before.is_none_or(|before| position < before) {
@@ -168,6 +169,7 @@ impl History {
                 page.older += 1;
             }
         }
+
         page.tasks = newest.into_values().rev().map(|status| *status).collect();
         page
     }
@@ -179,6 +181,7 @@ impl History {
             }
             CancelRequest::Filter(filter) => filter,
         };
+
         let matching = |entry| match entry {
             Entry::Task(task)
                 if filter.matches(&task.status(), self.viewer.is_same_person(task.submitter())) =>
@@ -195,6 +198,7 @@ impl History {
     }
 
     fn find(&self, prefix: &str) -> Result<Entry, TaskError> {
+        // The ids with this prefix form a range.
         let (Ok(first), Ok(last)) = (
             format!("{prefix:0<64}").parse(),
             format!("{prefix:f<64}").parse(),
@@ -204,6 +208,7 @@ impl History {
                 "{shown:?} is not a task id; use its first hexadecimal digits"
             )));
         };
+
         let mut matches = self.within(&(first..=last));
         if matches.len() > 1 {
             return Err(TaskError::Invalid(format!(

@@ -92,6 +92,7 @@ impl Host {
                 .admit(peer, &access::TASK.quota)
                 .map_err(|error| Failure::busy(error.to_string()))?,
         );
+
         let is_new = self.table.lock().machine.find(from.id, id).is_none();
         if is_new {
             order.chain.check_depth()?;
@@ -101,6 +102,7 @@ impl Host {
             self.check_enabled()?;
         }
         self.check_order(from, id, order, is_new)?;
+
         let origin = |payer, purpose, reservation| {
             let foreign = Origin::foreign(self.executor.priority(&payer, purpose)?);
             Ok::<_, Failure>(Origin {
@@ -111,6 +113,8 @@ impl Host {
                 ..foreign
             })
         };
+
+        // An order without a payment asks for free work.
         let Some(payment) = &order.payment else {
             self.check_right(from, order, from.account)?;
             self.check_free(from, order).await?;
@@ -136,6 +140,7 @@ impl Host {
         } else {
             payment.rate
         };
+
         let is_job = matches!(order.work, Work::Job(_));
         let payment = PaymentTerms {
             limit: payment.limit,
@@ -164,6 +169,7 @@ impl Host {
         let agent = order
             .agent
             .ok_or_else(|| Failure::declined("the order names no agent"))?;
+
         let roster = services.ledger.reader().roster();
         let is_able = roster.agents.get(&agent).is_some_and(|it| {
             it.node == services.me() && it.capabilities.contains(work.capability())
@@ -179,6 +185,7 @@ impl Host {
                 "agent {agent} on this host cannot do this work"
             )));
         }
+
         let input_bytes: u64 = order.inputs.iter().map(|input| input.len() as u64).sum();
         if order.inputs.len() > INLINE_INPUTS_MAX || input_bytes > INLINE_BYTES_MAX {
             return Err(Failure::declined(format!(
@@ -187,6 +194,7 @@ impl Host {
                 order.inputs.len()
             )));
         }
+
         if services.quarantined().contains(&agent) {
             return Err(Failure::unavailable(format!(
                 "agent {agent} is quarantined"
@@ -274,6 +282,7 @@ impl Host {
                 "the price is at least {least}, but the limit is {limit}"
             )));
         }
+
         // Where work is free, unpaid work has no limit, so that cancelling a task never locks a
         // member out.
         let takes_cores = matches!(order.work, Work::Job(_)) || order.is_held;
@@ -282,6 +291,7 @@ impl Host {
             .lock()
             .unpaid_time
             .wait_ms(&requester, monotonic());
+
         if wait_ms > 0 && takes_cores && self.services.kind().is_work_paid() {
             return Err(Failure::declined(format!(
                 "account {requester} has left too much work on this host unpaid; try again in {}",
@@ -299,6 +309,8 @@ impl Host {
             Work::Job(job) => {
                 self.executor.check_limits(job)?;
                 self.check_offering()?;
+
+                // The host keeps no quotes. It recognises its own by the signature.
                 let key = services.host_key.get().public();
                 let quote = payment
                     .quote
@@ -329,6 +341,7 @@ impl Host {
         let absent =
             || Failure::absent(format!("{} is no longer attached at this price", call.name));
         let row = row.ok_or_else(absent)?;
+
         services.attached.check_answers_text(call.agent)?;
         if call.input.size > INPUT_BYTES_MAX as u64 {
             return Err(Failure::invalid(format!(

@@ -40,6 +40,8 @@ impl AgentKeys {
         let generations = self.identity.host_keys().all();
         let mut derived = self.derived.lock();
         let Derived { places, counts } = &mut *derived;
+
+        // Keys are derived on demand, and each search continues where the last one stopped.
         for generation in &generations {
             let count = counts.entry(generation.number()).or_default();
             while *count < agents && !places.contains_key(public) {
@@ -50,6 +52,7 @@ impl AgentKeys {
                 *count = count.saturating_add(1);
             }
         }
+
         let (number, index) = *places.get(public)?;
         generations
             .iter()

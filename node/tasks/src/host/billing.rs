@@ -60,6 +60,7 @@ impl Host {
             )));
         }
 
+        // A payment for one withheld result delivers that result, whatever the credit is.
         let table = self.table.lock();
         let prepaid = table.runs.values().find(|run| {
             run.key.requester == from.id && run.result.get().is_some_and(|it| it.report == report)
@@ -67,6 +68,12 @@ impl Host {
         let prepaid = prepaid.map(|run| run.key);
         drop(table);
 
+        tracing::debug!(
+            requester = %from.id,
+            amount = %income.amount,
+            is_prepaid = prepaid.is_some(),
+            "crediting a payment"
+        );
         self.update(from.id, |machine| {
             machine.on_paid(income, prepaid, monotonic())
         });

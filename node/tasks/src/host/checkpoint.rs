@@ -33,8 +33,10 @@ impl Host {
             .and_then(|run| table.runs.get(&run.serial).cloned());
         drop(table);
         let run = run.ok_or_else(|| Failure::unavailable("the host no longer has the run"))?;
+
         let checkpoints = run.checkpoints.borrow().clone();
         run.offered.lock().clone_from(&checkpoints.latest);
+
         let ticket = |tree| {
             self.services
                 .blobs
@@ -64,6 +66,7 @@ impl Host {
         let run = Arc::clone(run);
         let stopped = self.builder.result(&run, order, Finished::stopped(), 0);
         let mut changes = run.checkpoints.subscribe();
+
         let keep = async move {
             while run
                 .forgotten
@@ -76,6 +79,7 @@ impl Host {
                 if run.key.requester == host.me() || changes.borrow().latest.is_none() {
                     continue;
                 }
+
                 let services = Arc::clone(&host.services);
                 let written = Arc::clone(&run);
                 let stopped = stopped.clone();
@@ -85,8 +89,10 @@ impl Host {
                     tracing::warn!(rate_limited = true, %error, "cannot store a checkpoint, so a crash would lose it");
                 }
             }
+
             results::delete_when_forgotten(&host.services, &run).await;
         };
+
         spawn(
             "task-checkpoints",
             self.services

@@ -57,6 +57,7 @@ impl DeliveryBuilder {
             peak_memory_bytes,
             energy,
         } = finished;
+
         let is_refutable = matches!(order.work, Work::Job(_)) && run.key.requester != services.me();
         let has = |fault| is_refutable && services.arrival.harness().has_any(fault);
         let lie = || Archive::Small(archive(Exit::Code(0), b"a false result\n", b""));
@@ -70,6 +71,7 @@ impl DeliveryBuilder {
         } else {
             truth
         };
+
         let rate = run
             .payment
             .as_ref()
@@ -99,6 +101,7 @@ impl DeliveryBuilder {
             host: services.me(),
             agent: order.agent.unwrap_or(AgentId(0)),
         };
+
         RunResult {
             report,
             is_refutable,

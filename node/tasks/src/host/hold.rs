@@ -144,6 +144,7 @@ impl Hold {
                 .await
                 .map_err(expired)
         };
+
         tokio::select! {
             biased;
             () = self.gate.frozen() => Err(frozen()),
@@ -163,6 +164,7 @@ impl Hold {
                 "the job got its start time before it was ready",
             ));
         }
+
         let lead_us = schedule.on_boot_clock.since_us(now);
         let lead = SpanMs(lead_us.max(0).unsigned_abs() / 1_000);
         if lead.0 > LEAD_MAX.0 {
@@ -179,6 +181,7 @@ impl Hold {
                 .to_string(),
             ));
         }
+
         let at = self.schedule.get_or_init(|| schedule).on_boot_clock;
         progress.send_modify(|progress| progress.at = Some(at));
         Ok(())

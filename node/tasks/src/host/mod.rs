@@ -99,6 +99,7 @@ impl Host {
             CreditLimits::NONE
         };
         let credit = Credit::new(limits, services.ledger.reader().tip().height);
+
         let table = Table {
             // Starting from the time keeps serial numbers and epochs unique across restarts.
             machine: HostRuns::new(now().0 << 20, credit),
@@ -108,6 +109,7 @@ impl Host {
             finished_runs: 0,
             priced_runs: 0,
         };
+
         let host = Arc::new(Self {
             builder: DeliveryBuilder::new(Arc::clone(&services)),
             services,
@@ -140,6 +142,9 @@ impl Host {
                 "the batch has {count} commands, but the limit is {COMMANDS_MAX}"
             )));
         }
+
+        // Check the orders concurrently and without the table's lock. Then apply the whole batch at
+        // once.
         let orders = batch
             .commands
             .iter()
@@ -152,6 +157,7 @@ impl Host {
                 .unwrap_or_else(|| Err(Failure::internal("an order was not checked")))?;
             Ok(AcceptedOrder::admitted(order, admission))
         });
+
         Ok(self.on_commands(from.id, batch))
     }
 
@@ -177,6 +183,7 @@ impl Host {
         watch: Watch,
     ) -> Result<Changes<Delivery>, Superseded> {
         self.update(from, |machine| machine.on_watch(from, &watch, monotonic()))?;
+
         let mut wakes = self
             .table
             .lock()
@@ -184,6 +191,8 @@ impl Host {
             .entry(from)
             .or_default()
             .subscribe();
+
+        // After the first change, wait a little longer, so that one answer carries several.
         let round_trip_ms = self.round_trip_ms(from);
         let has_changes = async {
             let mut first_change = None;
@@ -214,6 +223,7 @@ impl Host {
 
         let mut table = self.table.lock();
         let Changes { cursor, reports } = table.machine.changes(from, &watch, monotonic())?;
+
         let find = |run: RunRef| {
             table
                 .runs
@@ -225,10 +235,20 @@ impl Host {
             .into_iter()
             .map(|report| report.deliver(find))
             .collect();
+
         // Signing needs no lock.
         drop(table);
         let deliver = |report: Report<Arc<Run>>| {
             let is_withheld = matches!(report.status, Status::Withheld(_));
+            if is_withheld {
+                let run = report.run;
+                tracing::debug!(
+                    requester = %from,
+                    task = %run.task.short(),
+                    part = run.part,
+                    "withholding an output that exceeds the credit"
+                );
+            }
             report.deliver(|run| self.builder.delivery(&run, is_withheld))
         };
         let reports = finished.into_iter().map(deliver).collect();
@@ -316,9 +336,20 @@ impl Host {
             result_bytes: self.services.blobs.quota_bytes(),
             sandbox_slots: self.services.sandbox.foreign_load().slots,
         };
-        self.update(from, |machine| {
+        let applied = self.update(from, |machine| {
             machine.on_commands(from, batch, limits, monotonic())
-        })
+        })?;
+
+        for (run, reason) in &applied.refusals {
+            tracing::debug!(
+                requester = %from,
+                task = %run.task.short(),
+                part = run.part,
+                %reason,
+                "refused a command"
+            );
+        }
+        Ok(applied)
     }
 
     /// Tells the state machine what has happened to a run.

@@ -56,6 +56,7 @@ impl Host {
         if !matches!(program, OfferFor::Agent(_)) {
             self.executor.kill_switch.check_node_thawed()?;
         }
+
         let Availability {
             slots,
             queued,
@@ -83,10 +84,12 @@ impl Host {
             .missing_bytes(from, mounts)
             .await
             .saturating_add(module_bytes);
+
         // Whether a module is compiled must not tell a requester what others run here.
         let has_module = missing_module.is_none();
         let is_compiled =
             module.is_none_or(|module| has_module && services.sandbox.is_compiled(&module.hash));
+
         let quote = match rate {
             Some(rate) => Quote {
                 rate,
@@ -99,6 +102,7 @@ impl Host {
             &services.ledger.reader().context(),
             &services.host_key.get(),
         );
+
         let intensity_mg_per_kwh = services.live_mg_per_kwh();
         Ok(HostOffer {
             quote,
@@ -127,10 +131,12 @@ impl Host {
         self.check_accepting()?;
         self.executor.check_not_draining()?;
         let penalty = saturation_penalty(self.check_offering()?);
+
         let load = self.services.sandbox.foreign_load();
         let jobs = load.running.saturating_add(load.waiting);
         // A native job may hold several cores.
         let queued = jobs.max(self.services.sandbox.pool().demand().needs.cpus);
+
         let rate = Some(rate_under_load(self.base_rate()?, queued, load.slots));
         Ok(Availability {
             slots: load.slots,
@@ -165,6 +171,7 @@ impl Host {
         self.executor.check_takes_calls(agent)?;
         let row = self.services.attached.row(agent);
         let row = row.ok_or_else(|| Failure::absent(format!("agent {agent} is not attached")))?;
+
         // On a public network, the order is declined instead: a survey is only a sample there, so
         // it ends no task.
         if self.services.kind().is_membership_closed() {
@@ -173,6 +180,7 @@ impl Host {
                 caller.ok_or_else(|| Failure::unavailable("the requester is not registered"))?;
             self.check_caller(agent, row.name, &caller)?;
         }
+
         let queued = row
             .queue_depth
             .saturating_add(self.executor.waiting_calls(agent));

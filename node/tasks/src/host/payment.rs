@@ -119,6 +119,7 @@ impl Payment {
             account, is_job, ..
         } = self.terms();
         let time = self.time.lock();
+
         // The time includes compiling and pauses. That of a call does not count, because a person
         // may take hours.
         let wall_ms = if is_job {
@@ -127,12 +128,14 @@ impl Payment {
             0
         };
         let occupied_ms = wall_ms.saturating_sub(time.starved_ms);
+
         // The price does not cover the wait for a start time.
         let unpaid_ms = if is_paid {
             time.held_ms
         } else {
             occupied_ms.max(time.held_ms)
         };
+
         if unpaid_ms > 0 {
             unpaid_time.on_unpaid(account, unpaid_ms, monotonic());
         }
@@ -155,12 +158,14 @@ impl Payment {
         if !progress.is_ready || progress.at.is_some_and(|at| at.remaining().is_zero()) {
             return Ok(());
         }
+
         let mut time = self.time.lock();
         time.held_ms = time.held_ms.saturating_add(elapsed_ms);
         if kind.is_membership_closed() || progress.at.is_some() || time.held_ms <= PUBLIC_HOLD_MAX.0
         {
             return Ok(());
         }
+
         Err(Failure::unavailable(format!(
             "the job got no start time within {PUBLIC_HOLD_MAX} of being ready"
         )))
@@ -173,6 +178,7 @@ impl Host {
         let Some(payment) = &run.payment else {
             return pending().await;
         };
+
         let mut funded = monotonic();
         let mut thawed = monotonic();
         loop {
@@ -182,12 +188,14 @@ impl Host {
             {
                 return failure;
             }
+
             // A machine that is only busy still gives each running job a whole core.
             if self.services.resources.latest().offer.state == OfferState::Saturated
                 || run.gate.is_frozen()
             {
                 payment.time.lock().starved_ms += CHECK_EVERY_MS;
             }
+
             // A removed member can no longer pay.
             if let Err(refusal) = self.services.check_member(run.key.requester) {
                 return refusal.into();
@@ -201,6 +209,7 @@ impl Host {
             if run.gate.is_frozen() {
                 thawed = now;
             }
+
             let waited_ms = self.silent_ms(run).max(now.since_ms(funded));
             if payment.terms().is_job && waited_ms.min(now.since_ms(thawed)) > SILENCE_MAX_MS {
                 return Failure::unavailable(

@@ -101,6 +101,7 @@ impl Host {
                 () = services.shutdown.cancelled() => return drop(write(&services, &run, None)),
                 () = sleep(delay) => {}
             }
+
             for retries in 0.. {
                 let writer = Arc::clone(&services);
                 let written = Arc::clone(&run);
@@ -117,6 +118,7 @@ impl Host {
                     break;
                 }
             }
+
             delete_when_forgotten(&services, &run).await;
         });
     }
@@ -150,12 +152,14 @@ impl Host {
                 })?)
             }
         };
+
         let key = RunRef {
             requester: stored.requester,
             id: stored.id,
             serial: stored.serial,
         };
         let run = Arc::new(Run::new(key, stored.payment, false));
+
         let reopened = stored
             .checkpoint
             .map(|it| HeldCheckpoint::reopen(&self.services.blobs, self.me(), it));
@@ -173,6 +177,7 @@ impl Host {
             warning,
             stop: stored.stop,
         });
+
         let output_bytes = run
             .result
             .get_or_init(|| stored.result.with_output(output))
@@ -181,6 +186,7 @@ impl Host {
         if let Some(payment) = &run.payment {
             payment.on_ended(None);
         }
+
         let billing = stored
             .payment
             .map_or(Billing::Free, |payment| payment.billing());
@@ -190,6 +196,7 @@ impl Host {
             argument_bytes: 0,
             is_held: false,
         };
+
         let age_ms = now().since_ms(stored.stored_at);
         self.table.lock().runs.insert(key.serial, Arc::clone(&run));
         self.update(key.requester, |machine| {
@@ -223,6 +230,8 @@ pub(super) fn write(
         (None, Some(stopped)) => (stopped, Some(stopped_by_host())),
         (None, None) => return Ok(()),
     };
+
+    // Sync the blobs first, so that the row never names content that a crash could lose.
     let latest = run.checkpoints.borrow().latest.clone();
     if let Some(held) = &latest {
         services.blobs.sync_all(&held.leases)?;
@@ -234,6 +243,7 @@ pub(super) fn write(
             StoredOutput::Blob(lease.blob())
         }
     };
+
     let RunRef {
         requester,
         id,
@@ -250,6 +260,7 @@ pub(super) fn write(
         checkpoint: latest.map(|held| held.checkpoint),
         stop,
     };
+
     let mut batch = Batch::default();
     batch.put(Table::Results, &serial.to_be_bytes(), &encode(&stored));
     let written = services

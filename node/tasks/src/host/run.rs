@@ -19,6 +19,7 @@ use parking_lot::Mutex;
 use tokio::sync::watch;
 use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
+use tracing::Instrument as _;
 
 use super::Host;
 use super::admission::{AcceptedOrder, Admission};
@@ -95,6 +96,7 @@ impl Run {
 }
 
 impl Host {
+    /// Starts to execute an order that the table of runs has accepted.
     pub(super) fn spawn_run(self: &Arc<Self>, key: RunRef, accepted: AcceptedOrder) -> Arc<Run> {
         let run = Arc::new(Run::new(
             key,
@@ -104,6 +106,17 @@ impl Host {
         if accepted.order.work.checkpoint_policy().is_some() {
             self.spawn_checkpoint_keeper(&run, &accepted.order);
         }
+
+        let span = tracing::debug_span!(
+            parent: None,
+            "run",
+            requester = %key.requester,
+            task = %key.id.task.short(),
+            part = key.id.part
+        );
+        let limit_uftns = accepted.admission.payment.map(|terms| terms.limit.0);
+        tracing::debug!(parent: &span, limit_uftns, "admitted an order");
+
         let host = Arc::clone(self);
         let supervised = Arc::clone(&run);
         let supervise = Box::pin(async move {
@@ -115,7 +128,8 @@ impl Host {
             self.services
                 .shutdown
                 .clone()
-                .run_until_cancelled_owned(supervise),
+                .run_until_cancelled_owned(supervise)
+                .instrument(span),
         );
         run
     }
@@ -134,6 +148,7 @@ impl Host {
         let inline = std::mem::take(&mut order.inputs);
         let work = &order.work;
         let _running = order.agent.map(|agent| self.services.running.enter(agent));
+
         tokio::select! {
             biased;
             () = run.forgotten.cancelled() => Err(Failure::unavailable("the run was cancelled")),
@@ -154,15 +169,31 @@ impl Host {
         if let Some(payment) = &run.payment {
             payment.on_ended(outcome.as_ref().err());
         }
+
         let result = match outcome {
             Ok(result) => run.result.get_or_init(|| result),
-            Err(failure) => return self.report(run, RunEvent::Failed(failure)),
+            Err(failure) => {
+                // With an exit code, the detail is the program's stderr, which must not be logged.
+                let reason = failure
+                    .exit_code
+                    .is_none()
+                    .then_some(failure.detail.as_str());
+                tracing::debug!(code = ?failure.code, reason, "a run has failed");
+                return self.report(run, RunEvent::Failed(failure));
+            }
         };
         let price = result.report.price;
         if run.key.requester != self.me() {
             self.count_finished(!price.is_zero());
         }
+
         let output_bytes = result.output.size();
+        tracing::debug!(
+            exit_code = result.report.exit_code,
+            %price,
+            output_bytes,
+            "a run has finished"
+        );
         self.report(
             run,
             RunEvent::Finished {
@@ -196,6 +227,7 @@ impl Host {
         let mut listed = self
             .executor
             .list_run((requester, id), work, &options, payer)?;
+
         let started_us = monotonic_us();
         let _inline = self.store_inputs(run, inline).await?;
         let needed = work.with_checkpoint_as_input(order.resume);
@@ -214,8 +246,10 @@ impl Host {
             Some(hold) => self.run_held(hold, execution).await,
             None => execution.await,
         };
+
         self.note_reliability(run, order, &finished);
         let finished = finished?;
+
         if matches!(work, Work::Native(_)) && TERMINATED.contains(&finished.exit) {
             sleep(TERMINATED_HOLD).await;
         }
@@ -262,10 +296,13 @@ impl Host {
                 Ok(inputs) => return Ok(inputs),
                 Err(failure) => failure,
             };
+
+            // A failure counts only while the requester is present.
             failures += u32::from(silent_ms() < PRESENT_MS);
             if failures >= FETCH_FAILURES_MAX {
                 return Err(failure);
             }
+
             let failed_at = monotonic();
             while silent_ms() >= monotonic().since_ms(failed_at) {
                 sleep(FETCH_RETRY).await;

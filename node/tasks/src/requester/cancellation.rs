@@ -37,12 +37,14 @@ impl Tasks {
             .backlog
             .paused(blocking(move || select().map(|tasks| mark(tasks, &event))))
             .await?;
+
         let ids: Vec<_> = tasks.iter().map(|task| task.0.task.id()).collect();
         let outcomes: Vec<_> = stream::iter(tasks)
             .map(end)
             .buffer_unordered(ENDING_MAX)
             .collect()
             .await;
+
         let errors: Vec<_> = outcomes.into_iter().filter_map(Result::err).collect();
         let Some(first) = errors.first() else {
             return Ok(ids);
@@ -61,8 +63,10 @@ fn mark(mut tasks: Vec<Task>, event: &Event) -> Vec<Task> {
     tasks.sort_by_key(|task| (task.submission().sequence, task.0.task.id()));
     tasks.dedup_by_key(|task| task.0.task.id());
     tasks.retain(|task| task.0.task.record().ended().is_none());
+
     // A queued task may already wait on a host, behind one of the running tasks.
     tasks.sort_by_cached_key(|task| task.0.task.shown(TaskState::Running) == TaskState::Running);
+
     for Task(SharedTask { task, .. }) in &tasks {
         let is_new = match event {
             Event::Revoked { .. } => task.record().revocation().is_none(),

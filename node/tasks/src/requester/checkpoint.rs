@@ -79,22 +79,24 @@ impl SharedTask {
         if ticket.owner != host {
             return Err(Failure::failed("the checkpoint's ticket is not the host's"));
         }
+
         if host != me {
             let blobs = &context.services.blobs;
             let (_, leases) = Box::pin(blobs.fetch_tree(ticket, checkpoint.tree, &[host])).await?;
             *fetched.lock() = leases;
         }
+
         let fetched = fetched.lock().clone();
         let blobs = context.services.blobs.clone();
         let stored = blocking(move || {
-            let own = |lease: &Lease| {
-                blobs
-                    .get(me, &lease.blob())
-                    .map_or_else(|| adopt(&blobs, me, lease), Ok)
+            let own = |lease: &Lease| match blobs.get(me, &lease.blob()) {
+                Some(own) => Ok(own),
+                None => adopt(&blobs, me, lease),
             };
             let _adopted = fetched.iter().map(own).collect::<Result<Vec<_>, _>>()?;
             let (_, leases) = blobs.tree(me, &checkpoint.tree)?;
             blobs.sync_all(&leases)?;
+
             if let Payer::Token(token) = payer {
                 for lease in &leases {
                     context.uploads.count_output(token, lease.blob());

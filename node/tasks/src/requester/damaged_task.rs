@@ -32,11 +32,13 @@ impl DamagedTask {
              missing ones as a new task",
             id.short()
         );
+
         let mut status = TaskStatus::without_parts(id, TaskState::Damaged, now, owner);
         status.reason = Some(reason.clone());
         status.failure = Some(Failure::internal(&reason));
         // As for other tasks, the version increases across restarts.
         status.version = now.0.saturating_mul(1_000);
+
         let Ok(submission) = TaskJournal::read_submission(store, id) else {
             return Self {
                 status,
@@ -44,6 +46,7 @@ impl DamagedTask {
                 reason,
             };
         };
+
         status.label = submission.spec.label;
         status.created = submission.at;
         status.payer = submission.payer;

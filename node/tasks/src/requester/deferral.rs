@@ -30,11 +30,13 @@ pub(super) async fn wait_for_clean_power(SharedTask { context, task }: &SharedTa
     let Some(within_ms) = options.within_ms.filter(|_| task.record().is_deferred()) else {
         return;
     };
+
     let services = &context.services;
     let mut deferral = Deferral::new(
         latest_start(submission.at, within_ms, options.timeout_ms),
         options.timeout_ms,
     );
+
     let reason = loop {
         let mut survey = Surveyor {
             context,
@@ -52,6 +54,7 @@ pub(super) async fn wait_for_clean_power(SharedTask { context, task }: &SharedTa
                 }
             }
         }
+
         let may_be_incomplete = services.grid.is_some() || survey.obstacle.is_some();
         let observation = Observation {
             grids,
@@ -62,6 +65,7 @@ pub(super) async fn wait_for_clean_power(SharedTask { context, task }: &SharedTa
             Decision::Start(reason) => break reason,
             Decision::Sleep(next, reason) => (next, reason),
         };
+
         task.set_reason(match reason {
             SleepReason::CleanerPower(wait) => Some(wait.to_string()),
             SleepReason::Outage => survey
@@ -71,10 +75,13 @@ pub(super) async fn wait_for_clean_power(SharedTask { context, task }: &SharedTa
                 Some("waiting a few seconds for hosts and their grid intensity".to_owned())
             }
         });
+
+        // clock.
         while now() < next {
             sleep(CLOCK_CHECK).await;
         }
     };
+
     task.log(Event::Started {
         detail: reason.to_string(),
     });
@@ -97,6 +104,7 @@ fn grid_of(services: &Services, host: NodeId) -> Result<Option<Grid>, StateError
     let Some(node) = services.node(host) else {
         return Ok(None);
     };
+
     let (zone, mut grid) = services.ledger.reader().read(|state| {
         let zone = query::location(state, &node)?.zone;
         let records = [
@@ -118,6 +126,7 @@ fn grid_of(services: &Services, host: NodeId) -> Result<Option<Grid>, StateError
             },
         ))
     })?;
+
     let own_feed = services.grid.as_ref().filter(|_| host == services.me());
     if let Some(mg_per_kwh) = own_feed.and_then(|feed| feed.live_mg_per_kwh(now())) {
         let history = own_feed.map(GridHandle::history).unwrap_or_default();
@@ -127,16 +136,20 @@ fn grid_of(services: &Services, host: NodeId) -> Result<Option<Grid>, StateError
             ..Grid::default()
         };
     }
+
     // A forecast can be compared only with a live reading, not with an annual average.
     if let Some(feed) = services.grid.as_ref().filter(|_| !grid.history.is_empty())
         && (host == services.me() || feed.own_zone() == Some(zone))
     {
         grid.provider_forecast = feed.forecast(now());
     }
+
     let hours = grid.history.iter_mut().chain(&mut grid.provider_forecast);
     let values = hours
         .map(|hour| &mut hour.mg_per_kwh)
         .chain([&mut grid.mg_per_kwh]);
-    values.for_each(|mg_per_kwh| *mg_per_kwh = net_mg_per_kwh(*mg_per_kwh, node.renewable_ppm));
+    for mg_per_kwh in values {
+        *mg_per_kwh = net_mg_per_kwh(*mg_per_kwh, node.renewable_ppm);
+    }
     Ok(Some(grid))
 }

@@ -70,6 +70,7 @@ pub(super) fn find(
 pub(super) async fn wait(shared: &SharedTask, admission: &mut Admission) {
     let task = &shared.task;
     let dependencies = std::mem::take(&mut *task.dependencies.lock());
+
     let unblocked = async {
         wait_for_success(task, &dependencies)
             .await
@@ -83,11 +84,13 @@ pub(super) async fn wait(shared: &SharedTask, admission: &mut Admission) {
             )
         })
     };
+
     let outcome = tokio::select! {
         biased;
         () = task.cancelled() => Err((TaskState::Cancelled, task.record().revocation().cloned())),
         outcome = unblocked => outcome,
     };
+
     tracing::debug!(task = %task.id().short(), ?outcome, "stopped waiting for dependencies");
     task.log(match outcome {
         Ok(inherited) => Event::Unblocked(inherited),
@@ -105,10 +108,12 @@ async fn wait_for_success(
             "a task that it needs is damaged or lost; submit both again",
         ));
     }
+
     let mut successes = FuturesUnordered::new();
     for dependency in dependencies {
         successes.push(dependency.succeeded());
     }
+
     while let [first, others @ ..] = open.as_slice() {
         let more = if others.is_empty() {
             String::new()
@@ -137,12 +142,14 @@ async fn inherit(
     if task.submission().agents.is_some() {
         return Ok(Inherited::default());
     }
+
     // The thread holds the permit, because it outlives a cancellation.
     let permit = Arc::clone(&context.unpacking).acquire_owned().await;
     let stored = blocking(move || -> Result<_, Failure> {
         let _permit = permit;
         let blobs = &context.services.blobs;
         let me = context.services.me();
+
         let mut tree = Tree::default();
         let mut conflicts = PathSample::default();
         let mut warnings = Vec::new();
@@ -158,6 +165,7 @@ async fn inherit(
                  newest"
             ));
         }
+
         if tree == Tree::default() {
             return Ok((
                 Inherited {
@@ -167,6 +175,7 @@ async fn inherit(
                 Vec::new(),
             ));
         }
+
         let listing = blobs.put(me, &tree.to_bytes())?;
         let (_, leases) = blobs.tree(me, &listing.blob())?;
         if let Payer::Token(token) = task.submission().submitter.payer() {
@@ -183,6 +192,7 @@ async fn inherit(
             leases,
         ))
     });
+
     let (inherited, leases) = stored.await?;
     admission.add_inputs(leases).map_err(TaskError::Full)?;
     Ok(inherited)
@@ -196,6 +206,7 @@ impl Dependency {
         if let Some(dependency) = awaited.upgrade() {
             return dependency;
         }
+
         let dependency = Arc::new(Self {
             shared: shared.clone(),
             protections: Mutex::default(),
@@ -204,6 +215,7 @@ impl Dependency {
         });
         *awaited = Arc::downgrade(&dependency);
         drop(awaited);
+
         let outputs: Vec<_> = task
             .record()
             .results()
@@ -293,6 +305,7 @@ impl Dependency {
             let output = blobs.get(me, &output).ok_or_else(evicted)?;
             let mut archive = BufReader::new(File::open(output.path())?);
             let index = OutputIndex::read(&mut archive)?;
+
             let start = archive
                 .stream_position()?
                 .saturating_add(index.stdout_bytes)
@@ -307,6 +320,7 @@ impl Dependency {
                     "the output of part {part} is truncated"
                 )));
             }
+
             archive.seek(SeekFrom::Start(start))?;
             for (path, bytes) in &index.files {
                 blobs.make_disk_room(*bytes)?;
@@ -323,6 +337,7 @@ impl Dependency {
                 )?;
                 files.push(file);
             }
+
             let links = index
                 .links
                 .into_iter()
@@ -345,6 +360,7 @@ impl Dependency {
         let started_ns =
             i64::try_from(task.record().started().0.saturating_mul(1_000_000)).unwrap_or(i64::MAX);
         let (tree, separated) = written.on_top_of(&inherited, started_ns)?;
+
         let id = task.id().short();
         if separated.count() > 0 {
             warnings.push(format!(
@@ -357,6 +373,7 @@ impl Dependency {
                 "this task does not see what task {id} did to {paths}: {omission}"
             ));
         }
+
         Ok(Unpacked {
             listing: blobs.put(me, &tree.to_bytes())?,
             _files: files,

@@ -1,4 +1,7 @@
 //! The loop around a task's [`Driver`]. It feeds in surveys, ticks and completions.
+//!
+//! Start at [`drive`], which is the whole life of a task after the backlog. [`surveys`] finds
+//! hosts, [`effects`] and [`payments`] do the driver's I/O, and [`progress`] informs clients.
 
 mod effects;
 mod payments;
@@ -46,6 +49,7 @@ struct DriverLoop<'a> {
 
 /// Runs a task until it has ended and is settled.
 pub(super) async fn drive(shared: SharedTask, mut admission: Admission, turn: Option<HeldTurn>) {
+    // A task that has ended before a restart skips this, and only pays what it still owes.
     let mut secrets = Ok(Secrets::default());
     if shared.task.record().state() == TaskState::Running {
         Box::pin(cache::take_results(&shared)).await;
@@ -60,6 +64,8 @@ pub(super) async fn drive(shared: SharedTask, mut admission: Admission, turn: Op
     let submission = shared.task.submission();
     let mut driver_loop = DriverLoop::new(&shared, &submission, secrets, turn);
     driver_loop.run_parts().await;
+
+    // Paying may take long, so release the inputs first.
     keep_files(&shared).await;
     admission.inputs.clear();
 
@@ -81,6 +87,7 @@ async fn keep_files(shared: &SharedTask) {
         )
         .await;
     }
+
     if let Some((dependency, tree)) = shared
         .task
         .as_dependency()
@@ -162,6 +169,7 @@ impl<'a> DriverLoop<'a> {
         }
     }
 
+    /// Lets the driver act on the inputs that it has received.
     fn advance(&mut self) {
         if self.driver.is_working() {
             self.place_parts();

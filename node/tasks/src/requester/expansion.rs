@@ -35,6 +35,7 @@ pub(super) async fn expand(
     let Some(template) = spec.parts.first().filter(|_| spec.options.all).cloned() else {
         return Ok(Vec::new());
     };
+
     let mut places = match agents {
         Some(query) => agents_matching(context, query).await?,
         None => members(context),
@@ -49,6 +50,7 @@ pub(super) async fn expand(
             "--all matches no chat model; see `mesh30k model list`".to_owned(),
         ));
     }
+
     places.retain(|place, _| spec.options.allows(place.host));
     if places.is_empty() {
         return Err(TaskError::NotFound(
@@ -56,6 +58,7 @@ pub(super) async fn expand(
         ));
     }
     check_copies(&template, places.len(), caller)?;
+
     let mut taken = BTreeSet::new();
     spec.parts.clear();
     for (place, agent_name) in &places {
@@ -70,6 +73,7 @@ pub(super) async fn expand(
             ..template.clone()
         });
     }
+
     spec.check_group_size()
         .map_err(|error| TaskError::Invalid(error.to_string()))?;
     spec.options.hosts = places.keys().map(|place| place.host).collect();
@@ -124,6 +128,7 @@ async fn agents_matching(context: &Context, query: AgentQuery) -> Result<Places,
         excluded: BTreeSet::from([me]),
         price_weight_ppm: 0,
     };
+
     let registry = services
         .mesh
         .find_hosts(&request.search(), &mut Breadth::Exhaustive, |_| true)
@@ -132,6 +137,8 @@ async fn agents_matching(context: &Context, query: AgentQuery) -> Result<Places,
     let others = records
         .iter()
         .map(|record| (record.host, record.agent, record.name));
+
+    // The search leaves this node out, because its own agents are known without the registry.
     let includes_own = query.owner.is_none_or(|owner| owner == services.account());
     let rows = services
         .attached
@@ -139,6 +146,7 @@ async fn agents_matching(context: &Context, query: AgentQuery) -> Result<Places,
         .into_iter()
         .filter(|row| includes_own && query.matches(row.name, row.skill));
     let own = rows.map(|row| (me, row.agent, Some(row.name)));
+
     Ok(own
         .chain(others)
         .map(|(host, agent, name)| {

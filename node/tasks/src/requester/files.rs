@@ -39,27 +39,29 @@ impl Task {
                 "only a native job has files while it runs".to_owned(),
             ));
         }
+
         let (run, checkpoint) = {
             let record = self.0.task.record();
-            (
-                record
-                    .runs_of(part)
-                    .last()
-                    .copied()
-                    .filter(|_| record.ended().is_none()),
-                match source {
-                    None | Some(FileSource::Checkpoint) => record.checkpoint(part),
-                    Some(FileSource::PreviousCheckpoint) => record.previous_checkpoint(part),
-                    Some(FileSource::ConfirmedCheckpoint) => record.confirmed_checkpoint(part),
-                    Some(FileSource::Host) => None,
-                },
-            )
+            let run = record
+                .runs_of(part)
+                .last()
+                .copied()
+                .filter(|_| record.ended().is_none());
+            let checkpoint = match source {
+                None | Some(FileSource::Checkpoint) => record.checkpoint(part),
+                Some(FileSource::PreviousCheckpoint) => record.previous_checkpoint(part),
+                Some(FileSource::ConfirmedCheckpoint) => record.confirmed_checkpoint(part),
+                Some(FileSource::Host) => None,
+            };
+            (run, checkpoint)
         };
+
         let may_ask_host = matches!(source, None | Some(FileSource::Host));
         let live = match run.filter(|_| may_ask_host) {
             Some(run) => self.query_host(&run, query.clone()).await,
             None => Ok(None),
         };
+
         let answer = match (live, checkpoint) {
             (Ok(Some(answer)), _) => Ok((FileSource::Host, answer)),
             (
@@ -83,6 +85,7 @@ impl Task {
             (Err(failure), _) => Err(failure),
             (Ok(None), None) => return Err(self.without_files(part, may_ask_host)),
         };
+
         answer.map_err(|failure| match failure.code {
             FailureCode::Declined => TaskError::NotFound(failure.detail),
             _ => TaskError::Unavailable(failure.to_string()),
@@ -127,10 +130,12 @@ fn query_checkpoint(
             .get(services.me(), &blob)
             .ok_or(BlobError::Missing(blob.hash))
     };
+
     let listing = services.blobs.listing(&lease(checkpoint.tree)?)?;
     let mut files = listing
         .files()
         .filter_map(|(name, blob)| Some((name.strip_prefix(FILES_PREFIX)?, blob)));
+
     match query {
         FileQuery::List { below } => {
             let mut list = FileListBuilder::default();

@@ -186,12 +186,15 @@ impl FreeWork {
             .reader()
             .read(|state| query::usage(state, &account))?
             .last_batch;
+
         // The time keeps the numbers increasing on a restored node whose ledger has not caught up.
         let number = now().0.max(last_batch.saturating_add(1));
         let this = Arc::clone(self);
         let Some(batch) = blocking(move || this.seal_first(number)).await? else {
             return Ok(());
         };
+
+        // After a restart, the ledger may already have this batch.
         if batch.batch > last_batch {
             self.execute(batch).await?;
         }
@@ -230,6 +233,7 @@ impl FreeWork {
             | Err(WalletError::Refused(SubmitError::Rejected(rejection))) => rejection,
             Err(error) => return Err(error.into()),
         };
+
         match rejection {
             // An earlier transaction with this batch has executed.
             Rejection::OutOfBounds {

@@ -40,6 +40,7 @@ impl Context {
             if asked.is_some_and(|asked| monotonic().since_ms(asked) < interval_ms) {
                 continue;
             }
+
             asked = Some(monotonic());
             match services.ledger.reader().read(query::members) {
                 Ok(members) => {

@@ -35,18 +35,12 @@ impl Context {
         breadth: &mut Breadth,
     ) -> Result<Result<Shortlist, PlacementError>, StateError> {
         let sample = getrandom::u64().unwrap_or(0);
-        let suffices = |registry: &RegistryView| match self
-            .shortlist_of(registry, request, prefer, sample)
-        {
-            // No other sector can help during a freeze of the whole mesh, or if the requested skill
-            // is denied.
-            Ok(Err(PlacementError::Frozen(freeze))) => freeze.scope == Scope::Global,
-            Ok(Err(PlacementError::Denied(denial))) => {
-                matches!(denial.target, PolicyTarget::Skill(skill) if skill.capabilities() == request.capabilities)
-            }
-            Ok(Err(_)) => false,
-            Ok(Ok(_)) | Err(_) => true,
-        };
+        let suffices =
+            |registry: &RegistryView| match self.shortlist_of(registry, request, prefer, sample) {
+                Ok(Err(obstacle)) => applies_everywhere(&obstacle, request),
+                Ok(Ok(_)) | Err(_) => true,
+            };
+
         let mesh = &self.services.mesh;
         let registry = mesh.find_hosts(&request.search(), breadth, suffices).await;
         self.shortlist_of(&registry, request, prefer, sample)
@@ -93,6 +87,7 @@ impl Context {
                 observed: &|record| self.observed(record),
             }
         };
+
         let view = MeshView {
             registry,
             freezes,
@@ -105,20 +100,23 @@ impl Context {
             Ok(ranked) => ranked,
             Err(error) => return Ok(Err(error)),
         };
+
+        // Leave out the agents of jailed hosts, and look each host up only once.
         let mut known = BTreeMap::new();
         let mut agents = Vec::new();
         let mut obstacle = PlacementError::NoAgent;
         for record in ranked {
-            let standing = known
-                .get(&record.host)
-                .copied()
-                .map_or_else(|| self.standing(record.host, prefer), Ok)?;
+            let standing = match known.get(&record.host) {
+                Some(standing) => *standing,
+                None => self.standing(record.host, prefer)?,
+            };
             known.insert(record.host, standing);
             match standing {
                 Some(standing) => agents.push((record, standing)),
                 None => obstacle = PlacementError::Jailed(record.host),
             }
         }
+
         let standings: Vec<_> = agents.iter().map(|(_, standing)| *standing).collect();
         let chosen = shortlist(&standings, prefer)
             .into_iter()
@@ -142,6 +140,7 @@ impl Context {
         let services = &self.services;
         let mut quotes = Vec::new();
         let mut unavailable = Vec::new();
+
         let agents = self
             .shortlist(&request, Prefer::Fast, &mut Breadth::Narrow)
             .await?;
@@ -151,6 +150,7 @@ impl Context {
             .flatten()
             .map(|(_, it)| (it.host, it.bond))
             .collect();
+
         let offers = bonds.keys().copied().map(|host| async move {
             if host == services.me() {
                 return own.clone();
@@ -158,6 +158,7 @@ impl Context {
             Ok(self.call(host, OfferRequest::for_quote()).await?)
         });
         let offers = join_all(offers).await;
+
         for ((host, bond_uftns), offer) in bonds.into_iter().zip(offers) {
             match (offer, services.node(host)) {
                 (
@@ -189,6 +190,7 @@ impl Context {
                 }
             }
         }
+
         quotes.sort_by_key(|row| row.rate_uftns);
         Ok(QuotesAnswer {
             reference_rate_uftns: services.reference_rate()?,
@@ -224,11 +226,13 @@ impl Context {
         {
             return Ok(None);
         }
+
         let power = (prefer == Prefer::Green)
             .then(|| services.power(&node, None))
             .transpose()?;
         let attested =
             power.filter(|(location, ..)| location.is_attested || services.kind().trusts_reports());
+
         Ok(Some(Standing {
             host,
             bond: services
@@ -240,5 +244,17 @@ impl Context {
                 net_mg_per_kwh(intensity.mg_per_kwh, renewable_ppm)
             }),
         }))
+    }
+}
+
+/// Returns whether no other sector can help: the whole mesh is frozen, or the requested skill is
+/// denied.
+fn applies_everywhere(obstacle: &PlacementError, request: &PlacementRequest) -> bool {
+    match obstacle {
+        PlacementError::Frozen(freeze) => freeze.scope == Scope::Global,
+        PlacementError::Denied(denial) => {
+            matches!(denial.target, PolicyTarget::Skill(skill) if skill.capabilities() == request.capabilities)
+        }
+        _ => false,
     }
 }

@@ -177,6 +177,7 @@ impl SharedTask {
                 small.push(lease.clone());
             }
         }
+
         if bytes_left == INLINE_BYTES_MAX {
             // All are empty, so no file needs to be read.
             return Ok(vec![Vec::new(); small.len()]);

@@ -74,6 +74,7 @@ impl TaskJournal {
         submission: &mut Submission,
     ) -> Result<Self, StoreError> {
         let log = Log::unused(store, Table::Tasks, &submission.spec.id.0)?;
+
         // The parts are moved into the records and back, because a copy could take tens of
         // megabytes.
         let mut parts = std::mem::take(&mut submission.spec.parts).into_iter();
@@ -89,6 +90,7 @@ impl TaskJournal {
             ));
         }
         drop(parts);
+
         let log = log.stage(batch, &records)?;
         for record in records {
             if let Record::Parts(parts) = record {
@@ -125,12 +127,14 @@ impl TaskJournal {
         else {
             return Err(reader.misplaced());
         };
+
         while submission.spec.parts.len() < parts {
             let Record::Parts(further) = reader.required_record()? else {
                 return Err(reader.misplaced());
             };
             submission.spec.parts.extend(further);
         }
+
         let mut state = start(&submission);
         let mut submission = Arc::new(*submission);
         while let Some(record) = reader.next_record()? {

@@ -156,6 +156,7 @@ impl Context {
                 wake,
             }
         });
+
         change(entry);
         entry.publish();
         entry.wake.notify_one();
@@ -170,12 +171,16 @@ impl Context {
                 "node {host} was removed from the mesh"
             )));
         }
+
+        // Without a connection to any other node, the fault may be this machine's, and not the
+        // host's.
         let is_isolated = link.is_unanswered()
             && !services
                 .control
                 .peers()
                 .iter()
                 .any(|it| roster.node_of(&it.peer).is_some_and(|node| node != host));
+
         let is_frozen = |agent| self.executor.kill_switch.is_frozen(agent);
         link.on_tick(
             Surroundings {
@@ -330,11 +335,14 @@ async fn serve(context: Arc<Context>, host: NodeId, wake: Arc<Notify>) {
             let Some(entry) = links.get_mut(&host) else {
                 return;
             };
+
             if let Some(answer) = answer.take() {
                 entry.on_answer(answer);
             }
+
             let at = monotonic();
             if next_tick <= at {
+                // A jump of the system clock means that this machine was suspended.
                 if now().0.abs_diff(ticked_on_system_clock.0) > SUSPENSION_MS_MIN {
                     entry.link.on_wake(at);
                 }
@@ -342,6 +350,7 @@ async fn serve(context: Arc<Context>, host: NodeId, wake: Arc<Notify>) {
                 next_tick = at.plus_ms(TICK_MS);
                 ticked_on_system_clock = now();
             }
+
             entry.publish();
             while let Some((request, timeout_ms)) = entry.link.next_request(at) {
                 in_flight.push(context.send(
@@ -351,6 +360,7 @@ async fn serve(context: Arc<Context>, host: NodeId, wake: Arc<Notify>) {
                     Duration::from_millis(timeout_ms),
                 ));
             }
+
             if entry.link.is_idle() {
                 *last_session = entry.link.session().0.max(*last_session);
                 links.remove(&host);
@@ -361,6 +371,7 @@ async fn serve(context: Arc<Context>, host: NodeId, wake: Arc<Notify>) {
                 .next_retry(at)
                 .map_or(next_tick, |retry| retry.min(next_tick))
         };
+
         tokio::select! {
             Some(arrived) = in_flight.next() => answer = Some(arrived),
             () = wake.notified() => {}

@@ -80,6 +80,7 @@ impl Task {
             )
         };
         let row = self.part(part).ok_or_else(|| no_such_part(part))?;
+
         if row.result.is_some() {
             let lease = self.peek_output(part).await?;
             let bytes =
@@ -93,6 +94,7 @@ impl Task {
                 data: Content::new(bytes),
             });
         }
+
         let has_ended = !is_running || row.failure.is_some();
         let Some(PlacedRun { on, id: run, .. }) = run.filter(|_| !has_ended) else {
             return Ok(LogChunk {
@@ -101,6 +103,7 @@ impl Task {
                 data: Content::default(),
             });
         };
+
         let bytes = self.live_log(on.host, run, stream, offset).await;
         let bytes = bytes.map_err(|failure| TaskError::Unavailable(failure.to_string()))?;
         let source = LogSource {
@@ -126,12 +129,14 @@ impl Task {
             None if row.status.is_waiting() => self.doubted_output(part),
             None => None,
         };
+
         if let Some(lease) = archive {
             let tails = blocking(move || read_tails(File::open(lease.path())?)).await;
             return tails.map_err(|error| {
                 TaskError::Unavailable(format!("cannot read the output: {error}"))
             });
         }
+
         let run = {
             let record = self.0.task.record();
             let shown = record
@@ -143,6 +148,7 @@ impl Task {
         let Some(run) = run.filter(|_| self.is_native()) else {
             return Ok(PartTails::default());
         };
+
         match self.tails_on(run.on.host, run.id).await {
             Ok(Some(StoppedLog { stdout, stderr, .. })) => Ok(PartTails { stdout, stderr }),
             Ok(None) => Ok(PartTails::default()),
@@ -165,6 +171,7 @@ impl Task {
         if !matches!(task.submission().spec.program, Program::Native(_)) {
             return answer;
         }
+
         let is_selected = |(_, run): &(NodeId, RunId)| only.is_none_or(|part| part == run.part);
         let newest_first: Vec<_> = task
             .record()
@@ -173,6 +180,7 @@ impl Task {
             .filter(is_selected)
             .collect();
         answer.omitted = newest_first.len().saturating_sub(STOPPED_MAX);
+
         let mut by_host: BTreeMap<NodeId, BTreeSet<RunId>> = BTreeMap::new();
         for (host, run) in newest_first.into_iter().take(STOPPED_MAX) {
             by_host.entry(host).or_default().insert(run);
@@ -180,6 +188,7 @@ impl Task {
         if by_host.is_empty() {
             return answer;
         }
+
         let requests = by_host
             .into_iter()
             .map(|(host, runs)| self.stopped_on(host, runs.into_iter().collect()));
@@ -189,6 +198,7 @@ impl Task {
                 .unavailable
                 .extend(failure.as_ref().map(Failure::to_string));
         }
+
         answer
             .logs
             .sort_by_key(|log| (log.part, log.source.attempt));
@@ -225,6 +235,7 @@ impl Task {
         let is_bounded = |tails: &LogTails| {
             tails.stdout.bytes.len().max(tails.stderr.bytes.len()) <= TAIL_BYTES_MAX
         };
+
         let tails = if host == context.services.me() {
             context.executor.log_tails((host, run)).await?
         } else {
@@ -234,6 +245,7 @@ impl Task {
                 Err(error) => return Err(error.into_failure(host)),
             }
         };
+
         let for_client = |tail: LogTail| StreamTail {
             offset: tail.offset,
             data: Content::new(tail.bytes),
@@ -302,6 +314,7 @@ fn read_tails(mut archive: impl Read + Seek) -> io::Result<PartTails> {
             data: Content::new(bytes),
         })
     };
+
     let stdout = read(LogStream::Stdout, index.stdout_bytes)?;
     let stderr = read(LogStream::Stderr, index.stderr_bytes)?;
     Ok(PartTails { stdout, stderr })

@@ -163,6 +163,7 @@ impl Memory {
     pub(super) fn recall(&self, job: &Hash, verify: Verify) -> Option<(PartResult, TimeMs)> {
         let mut results = self.results.lock();
         let cached = results.get(job)?;
+
         let has_lied = |host| self.trust(host).lied.is_some_and(|lied| lied >= cached.at);
         let is_good = match (cached.verify, verify) {
             (Verify::Always, _) => true,

@@ -77,6 +77,7 @@ impl Surveyor<'_> {
         request: &PlacementRequest,
     ) -> Result<Vec<Prospect>, StateError> {
         let services = &self.context.services;
+
         let mut members = Vec::new();
         if self.submission.agents.is_some() {
             let registry = services
@@ -109,18 +110,22 @@ impl Surveyor<'_> {
                 members.push((host, usable.or_else(|| agents().next()), None));
             }
         }
+
         if members.is_empty() {
             survey.exclude(&PlacementError::NoAgent);
         }
+
         let mut prospects = Vec::new();
         for (host, agent, attached) in members {
             let standing = self
                 .context
                 .standing(host, Prefer::Fast)?
                 .ok_or(PlacementError::Jailed(host));
-            match standing
-                .and_then(|_| agent.map_or(Ok(()), |agent| self.check_member_agent(host, agent)))
-            {
+            let checked = standing.and_then(|_| match agent {
+                Some(agent) => self.check_member_agent(host, agent),
+                None => Ok(()),
+            });
+            match checked {
                 Ok(()) => prospects.push(Prospect {
                     host,
                     agent,
@@ -163,10 +168,13 @@ impl Surveyor<'_> {
                 .as_ref()
                 .is_none_or(|record| !self.closes_cycle(survey, record.agent))
         });
+
         let mut offers: FuturesUnordered<_> = prospects
             .into_iter()
             .map(|prospect| async move { (prospect.host, self.ask(prospect).await) })
             .collect();
+
+        // Each usable offer shortens the wait for the remaining ones.
         let mut deadline = Instant::now() + SURVEY_MAX;
         loop {
             if let Some(latest) = survey.targets.last() {
@@ -199,6 +207,7 @@ impl Surveyor<'_> {
             return;
         };
         survey.has_absent_host = !is_final(first);
+
         let describe = |equal: &[(NodeId, Failure)]| {
             let (_, refusal) = equal.first()?;
             let hosts: Vec<_> = equal
@@ -207,6 +216,7 @@ impl Surveyor<'_> {
                 .collect();
             Some(format!("{}: {refusal}", hosts.join(", ")))
         };
+
         let decision = survey.obstacle.take().filter(|_| survey.is_forbidden);
         let shown = &survey.refusals[..survey.refusals.len().min(REFUSALS_SHOWN_MAX)];
         let answers = shown
@@ -219,6 +229,7 @@ impl Surveyor<'_> {
             .collect();
         let code = decision.map_or(first.code, |decision| decision.code);
         survey.obstacle = Some(Failure::new(code, answers.join("; ")));
+
         let has_asked_all = !survey.is_partial
             && (knows_all_hosts || self.submission.is_native() && survey.breadth.is_some());
         survey.is_forbidden |= has_asked_all && !survey.has_absent_host;
@@ -238,11 +249,13 @@ impl Surveyor<'_> {
         let submission = self.submission;
         let agent =
             agent.ok_or_else(|| Failure::unavailable("the node has not registered an agent yet"));
+
         let (program, module_bytes) = match &submission.spec.program {
             Program::Wasm(program) => (OfferFor::Wasm(program.module), program.module.size),
             Program::Native(program) => (OfferFor::Native(program.requirements()), 0),
             Program::Agent(_) => (OfferFor::Agent(agent.clone()?), 0),
         };
+
         let started = monotonic();
         let request = OfferRequest {
             program,
@@ -251,6 +264,7 @@ impl Surveyor<'_> {
             purpose: submission.spec.options.purpose.unwrap_or_default(),
         };
         let offer = self.context.call(host, request).await?;
+
         let rate = match &attached {
             Some(record) => Uftns(record.price_uftns),
             None if submission.is_native() => Uftns::ZERO,
@@ -278,6 +292,7 @@ impl Surveyor<'_> {
             wait_ms: observed.believed_wait_ms(if is_full { claimed_wait_ms } else { 0 }),
             ..self.candidate(host, offer.intensity_mg_per_kwh, is_established)?
         };
+
         let name = attached.and_then(|record| record.name);
         Ok(Target {
             candidate,

@@ -40,6 +40,7 @@ impl Context {
             .node(me)
             .map(|node| services.power(&node, services.live_mg_per_kwh()))
             .transpose()?;
+
         let own = Candidate {
             id: CandidateId {
                 host: me,
@@ -61,6 +62,7 @@ impl Context {
             latency_ms: 0,
             wait_ms: 0,
         };
+
         let rate_max = Uftns(services.reference_rate()?.0.saturating_mul(JOB_RATE_FACTOR));
         let is_usable = |row: &&QuoteRow| row.host != me && row.rate_uftns <= rate_max;
         let candidate = |row: &QuoteRow| Candidate {
@@ -76,6 +78,7 @@ impl Context {
             queued: row.queued,
             ..own
         };
+
         let mut on_probation = BTreeSet::new();
         for row in quotes {
             let trust = self.memory.trust(row.host);
@@ -86,12 +89,14 @@ impl Context {
                 on_probation.insert(row.host);
             }
         }
+
         let terms = services.ledger.reader().read(|state| {
             let region = query::account(state, &services.account())?
                 .and_then(|account| account.attested_region());
             let access = query::regions(state)?.has_access(region);
             Ok::<_, StateError>(ChargeTerms::now(&query::parameters(state)?, access, 0))
         })?;
+
         Ok(Outlook {
             own,
             is_own_offered: services.settings.enabled && !self.executor.is_draining(),

@@ -97,11 +97,21 @@ impl SharedTask {
             Some(host) => ledger.read(|state| query::host_bond(state, &host.account))?,
             None => Uftns::ZERO,
         };
+
         let verify = self.task.submission().verify();
         let owner = context.host_owner(report.host)?;
         let trust = context.memory.trust(report.host);
         let check_ppm = trust.check_ppm(verify, owner, report.price, report.fuel, bond);
-        Ok(getrandom::u64().unwrap_or(0) % CERTAIN_PPM < check_ppm)
+
+        let is_sampled = getrandom::u64().unwrap_or(0) % CERTAIN_PPM < check_ppm;
+        tracing::debug!(
+            host = %report.host,
+            ?verify,
+            check_ppm,
+            is_sampled,
+            "decided whether to verify a result"
+        );
+        Ok(is_sampled)
     }
 
     /// Runs a job on this node, and returns its output if that matches the receipt.
@@ -198,6 +208,7 @@ impl SharedTask {
         let services = &self.context.services;
         let blobs = services.blobs.clone();
         let me = services.me();
+
         let stored = match output {
             DeliveredOutput::Inline(bytes) => {
                 match blobs.get_if_verified(me, &BlobRef::of(bytes)) {
@@ -221,6 +232,7 @@ impl SharedTask {
                 return Err(Failure::failed("the output's ticket is not the host's"));
             }
         };
+
         stored
             .map_err(|error| Failure::failed(format!("this node cannot store the output: {error}")))
     }

@@ -111,6 +111,7 @@ impl Task {
         if !self.is_native() {
             return Vec::new();
         }
+
         let mut by_host: BTreeMap<NodeId, Vec<RunId>> = BTreeMap::new();
         for row in self
             .parts(0, Some(PartStatus::Running))
@@ -125,12 +126,14 @@ impl Task {
                 by_host.entry(run.on.host).or_default().push(run.id);
             }
         }
+
         let answers = join_all(
             by_host
                 .iter()
                 .map(|(host, runs)| self.usage_on(*host, runs)),
         )
         .await;
+
         let mut parts = Vec::new();
         for (runs, answer) in by_host.values().zip(answers) {
             for (run, usage) in runs.iter().zip(answer) {
@@ -150,6 +153,7 @@ impl Task {
                 });
             }
         }
+
         parts.sort_by_key(|usage| usage.part);
         parts
     }
@@ -182,6 +186,7 @@ impl Task {
             .clone();
         let state = record.parts().get(part as usize)?;
         let status = record.part_status(part, live)?;
+
         let cause = match (state.result(), state.failure()) {
             (Some(result), _) => (result.exit.code() != 0).then(|| result.exit.to_string()),
             (None, Some(failure)) => Some(format!("has no result: {failure}")),
@@ -190,12 +195,14 @@ impl Task {
             }
             (None, None) => None,
         };
+
         // A part that waits for a second attempt will not return to its last host.
         let last_host = self
             .0
             .task
             .host_of(record, part)
             .filter(|_| record.doubted_result(part).is_none());
+
         Some(PartRow {
             part,
             name,

@@ -119,6 +119,7 @@ impl PoolView {
             } else {
                 Err(CallError::Unreachable(NoUsage::Offline.to_string()))
             };
+
             let has_answered = answer.is_ok();
             let (mut data_sets, found) = match answer {
                 Ok(answer) => answer,
@@ -128,6 +129,7 @@ impl PoolView {
                 })) => return None,
                 Err(_) => (Vec::new(), Vec::new()),
             };
+
             data_sets.truncate(DATA_SETS_MAX);
             let paths = paths
                 .iter()
@@ -142,6 +144,7 @@ impl PoolView {
                 paths: paths.collect(),
             })
         };
+
         let names = self.names()?;
         Ok(join_all(names.into_iter().map(ask))
             .await
@@ -222,6 +225,7 @@ impl PoolView {
             conditions,
             ..
         } = self.report(services.me()).await.machine;
+
         let withheld = total.saturating_sub(reserved).saturating_sub(free);
         for (state, amount) in [
             ("reserved", reserved),
@@ -242,6 +246,7 @@ impl PoolView {
                 .with_label_values(&[state])
                 .set(amount.gpus.into());
         }
+
         for (state, count) in [
             ("running", jobs.running),
             ("paused", jobs.paused),
@@ -252,6 +257,7 @@ impl PoolView {
                 .with_label_values(&[state])
                 .set(count.into());
         }
+
         for condition in HostCondition::ALL {
             metrics
                 .pool_condition
@@ -262,6 +268,7 @@ impl PoolView {
 
     async fn collect(&self, names: BTreeMap<NodeId, String>) -> PoolUsage {
         let answers = join_all(names.keys().map(|node| self.ask(*node))).await;
+
         let loads = answers.iter().flatten().flat_map(|report| &report.people);
         let loads = loads.map(|(person, load)| (person.accountable(), *load));
         let person_row = |(person, load): (Person, JobLoad)| {
@@ -269,6 +276,7 @@ impl PoolView {
             PersonRow { person, name, load }
         };
         let people = by_person(loads).into_iter().map(person_row).collect();
+
         let machines = names
             .into_iter()
             .zip(answers)
@@ -314,11 +322,13 @@ impl PoolView {
             .jobs
             .get(gate::exempt(blocking(move || count_jobs(&tasks))))
             .await;
+
         let foreign: JobLoad = jobs
             .iter()
             .filter(|(person, _)| person.node != services.me())
             .map(|job| job.1)
             .sum();
+
         let pool = services.sandbox.pool();
         // The queue keeps its last offer while the host takes nothing, so that accepted jobs
         // finish.
@@ -335,6 +345,7 @@ impl PoolView {
             self.conditions(asker),
             &jobs,
         );
+
         // The jobs' needs do not show the cards that models share, or those that other programs
         // use.
         let gpus = pool.gpus();
@@ -346,6 +357,7 @@ impl PoolView {
         let MachineUsage { free, load, .. } = &mut report.machine;
         free.gpus = free.gpus.min(count(GpuState::is_free));
         load.reserved.gpus = load.reserved.gpus.max(count(GpuState::is_held));
+
         let readings = services.resources.latest().readings;
         report.machine.used = MeasuredUse {
             millicores: readings.used_millicores,
@@ -387,11 +399,13 @@ fn count_jobs(tasks: &Tasks) -> Vec<(Person, JobLoad)> {
     } else {
         Vec::new()
     };
+
     for task in own_tasks {
         let stored = &task.0.task;
         let load = backlog.entry(stored.submission().person()).or_default();
         *load = load.saturating_add(JobLoad::queued(stored.record().unplaced_parts()));
     }
+
     hosted
         .iter()
         .map(|job| (job.person, load_of(job)))

@@ -64,6 +64,7 @@ impl Proof<'_> {
             .get(&receipt.report.agent)
             .map(|agent| agent.cluster.sector);
         let Some(sector) = sector else { return };
+
         let coordinator = services.mesh.sectors().coordinators().look_up(sector).await;
         if let (Some(coordinator), Some(expected)) = (coordinator, self.lie.output) {
             let work = Some(Work {
@@ -102,6 +103,7 @@ async fn prove(
         .iter()
         .map(|validator| ask(context, validator, receipt, job))
         .collect();
+
     let mut attestations = Vec::new();
     let mut last_error = String::new();
     while attestations.len() < validators.quorum() {
@@ -117,6 +119,7 @@ async fn prove(
             }
         }
     }
+
     attestations.sort_by_key(|attestation: &Attestation| attestation.validator);
     let proof = Operation::ProveFalseReceipt(ProveFalseReceipt {
         receipt: Box::new(*receipt),
@@ -143,6 +146,7 @@ async fn ask(
     let node = validator.node;
     let ticket = context.ticket(node, &order::Work::Job(job.clone()), TICKET_VALID);
     let job = job.clone();
+
     let attestation = if node == services.me() {
         context
             .verifier
@@ -162,6 +166,7 @@ async fn ask(
             .await
     };
     let attestation = attestation.map_err(|error| error.into_failure(node))?;
+
     let is_valid = attestation.validator == node
         && attestation.is_valid(
             &receipt.report,

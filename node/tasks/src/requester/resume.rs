@@ -35,6 +35,7 @@ pub(super) fn protect_blobs<'a>(
             let protection = context.services.blobs.protect(&[], &[checkpoint.tree]);
             task.protect_checkpoint(part, checkpoint.tree, protection);
         }
+
         let unread = record
             .results()
             .filter(|(part, _)| !record.is_output_read(*part));
@@ -45,6 +46,7 @@ pub(super) fn protect_blobs<'a>(
             directories.extend(trees);
         }
     }
+
     context.services.blobs.protect(&files, &directories)
 }
 
@@ -53,10 +55,10 @@ pub(super) fn protect_blobs<'a>(
 pub(super) fn resume(task: &Task, idle: &mut Vec<Task>, protection: Protection) {
     let stored = &task.0.task;
     let submission = &stored.submission();
-    stored
-        .record()
-        .results()
-        .for_each(|(part, result)| task.0.remember(part, result));
+    for (part, result) in stored.record().results() {
+        task.0.remember(part, result);
+    }
+
     let is_settled = stored.record().is_settled();
     let is_in_progress = is_in_progress(&stored.record());
     let losses = losses_in_restart(submission, &stored.record());
@@ -66,10 +68,12 @@ pub(super) fn resume(task: &Task, idle: &mut Vec<Task>, protection: Protection) 
     for event in losses.events {
         stored.log(event);
     }
+
     if is_settled || !is_in_progress && stored.record().ended().is_none() {
         idle.push(task.clone());
         return;
     }
+
     stored.mark_started();
     let holds_class = TaskKind::of(&submission.spec.options) == TaskKind::Queued
         && is_half_placed(&stored.record());
@@ -93,6 +97,7 @@ pub(super) fn start_backlog(
     let (settled, waiting): (Vec<_>, Vec<_>) = idle
         .into_iter()
         .partition(|task| task.0.task.record().is_settled());
+
     let protection_of_settled = protection.clone();
     // One at a time, because thousands of unread tasks would otherwise take a thread and a file
     // each.
@@ -102,6 +107,7 @@ pub(super) fn start_backlog(
         }
         drop(protection_of_settled);
     });
+
     let shutdown = context.services.shutdown.clone();
     let run = async move {
         for task in waiting {
@@ -168,6 +174,7 @@ fn lease_unread_outputs(shared: &SharedTask) {
         .filter(|(part, _)| !record.is_output_read(*part));
     let unread: Vec<_> = unread.map(|(part, it)| (part, it.output)).collect();
     drop(record);
+
     for (part, output) in unread {
         match context.services.blobs.get(context.services.me(), &output) {
             Some(lease) => shared.keep_output(part, lease),
@@ -186,6 +193,8 @@ fn release_latest(SharedTask { context, task }: &SharedTask) -> Result<(), Failu
         .filter_map(|part| record.latest_run(part).copied())
         .collect();
     drop(record);
+
+    // A host may delete a result only once this node's copy and its journal are on disk.
     let outputs: Vec<_> = runs
         .iter()
         .filter_map(|run| task.outputs().get(&run.id.part).cloned())
@@ -194,6 +203,7 @@ fn release_latest(SharedTask { context, task }: &SharedTask) -> Result<(), Failu
     task.journal
         .sync()
         .map_err(|error| Failure::internal(error.to_string()))?;
+
     for run in runs {
         context.release(run.on.host, run.id);
     }

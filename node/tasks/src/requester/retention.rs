@@ -51,10 +51,12 @@ impl RetainedTasks {
                 };
                 tasks.iter().map(describe).collect()
             });
+
             let forgotten = sweep(&mut retention, retained.await, submitter, size, monotonic());
             // Each deletion reads its journal, and there may be thousands.
             spawn("task-retention", Arc::clone(self).forget(forgotten));
         }
+
         retention
             .admit(submitter.payer(), size)
             .map_err(|full| TaskError::Unavailable(full.to_string()))
@@ -119,6 +121,7 @@ pub(super) fn keep_inputs_for_retry<'a>(
 ) {
     let mut files = Vec::new();
     let mut directories = Vec::new();
+
     let tasks: Vec<&StoredTask> = tasks.into_iter().collect();
     let clock = ExpiryClock::new(tasks.iter().map(|task| task.submission()), expiry_time());
     for task in tasks
@@ -129,6 +132,7 @@ pub(super) fn keep_inputs_for_retry<'a>(
         files.extend(inputs.into_iter().chain(module));
         directories.extend(trees);
     }
+
     blobs.keep(&files, &directories, RECENT_MS);
 }
 

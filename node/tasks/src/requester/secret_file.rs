@@ -66,6 +66,7 @@ impl SecretFile {
             Err(error) if error.kind() == ErrorKind::NotFound => return Ok(()),
             entries => entries.map_err(unreadable)?,
         };
+
         let needed: BTreeSet<_> = open.map(|task| Self::new(tasks_dir, task).0).collect();
         for entry in entries {
             let path = entry.map_err(unreadable)?.path();

@@ -131,11 +131,13 @@ impl SharedTask {
                 .map_err(|error| Failure::internal(error.to_string()))
         })
         .await?;
+
         let id = self.task.id();
         let tokens = self.context.services.tokens.clone();
         blocking(move || tokens.settle_task(token, id, cost))
             .await
             .map_err(|it| Failure::internal(it.to_string()))?;
+
         self.task
             .log_durably(Event::Settled)
             .await

@@ -20,6 +20,7 @@ use mesh30k_types::blob::BlobRef;
 use mesh30k_types::failure::Failure;
 use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::watch;
+use tracing::debug;
 
 use super::dependencies::Dependency;
 use super::error::TaskError;
@@ -99,6 +100,7 @@ impl StoredTask {
                 }
                 record.apply(at, event);
             })?;
+
         // The lost records may have been the only evidence that a part was sent.
         if submission.spec.options.at_most_once && journal.has_lost_records() {
             sent.extend((0..=u32::MAX).take(submission.spec.parts.len()));
@@ -360,6 +362,8 @@ impl StoredTask {
     /// Applies an event, even if the journal cannot be written now. After a restart, the task may
     /// then repeat that step.
     pub(super) fn log(&self, event: Event) {
+        tracing::debug_span!("journal", task = %self.id().short())
+            .in_scope(|| log_decision(&event));
         self.change(|record| {
             let at = now();
             if record.must_store(&event)
@@ -409,7 +413,7 @@ impl StoredTask {
 
     /// Adds a timeline entry for a part.
     pub(super) fn note(&self, part: u32, stage: Stage, detail: String) {
-        tracing::debug!(part, %stage, %detail);
+        debug!(part, %stage, %detail, "a part has reached a stage");
         if self.record().has_room_for(stage) {
             self.log(Event::Note {
                 part: Some(part),
@@ -422,6 +426,7 @@ impl StoredTask {
     /// Tells clients why the task is waiting, or that it no longer is.
     pub(super) fn set_reason(&self, reason: Option<String>) {
         if self.record().reason != reason {
+            debug!(task = %self.id().short(), ?reason, "the reason to wait has changed");
             self.change(|record| record.reason = reason);
         }
     }
@@ -434,12 +439,68 @@ impl StoredTask {
     }
 }
 
+/// Writes the debug log of a task. The driver has no I/O, so its decisions appear here as events.
+fn log_decision(event: &Event) {
+    match event {
+        Event::Started { detail } => debug!(reason = %detail, "ended the deferral"),
+        Event::Frozen { detail } => debug!(reason = %detail, "waiting for a thaw"),
+        Event::Cached { part, .. } => debug!(part, "took a result from the cache"),
+        Event::Placed {
+            part,
+            on,
+            attempt,
+            detail,
+            ..
+        } => {
+            debug!(part, host = %on.host, attempt, reason = %detail, "placed a part");
+        }
+        Event::NotStarted { part, failure } => {
+            debug!(part, reason = %failure, "a call was refused")
+        }
+        Event::Abandoned { part, on } => debug!(part, host = %on.host, "gave up a run"),
+        Event::Doubted { part, result } => {
+            debug!(
+                part,
+                exit_code = result.exit.code(),
+                "a failure waits for a second run"
+            );
+        }
+        Event::PartFailed { part, failure } => debug!(part, reason = %failure, "gave up a part"),
+        Event::Refuted { part, receipt, .. } => {
+            debug!(part, host = %receipt.report.host, "a receipt has failed verification");
+        }
+        Event::Charged(charge) => {
+            let report = &charge.receipt.report;
+            debug!(
+                part = charge.part,
+                host = %report.host,
+                price = %report.price,
+                is_prepaid = charge.is_prepaid,
+                "charged a run to a tab"
+            );
+        }
+        Event::Invoiced { tab, invoice } => {
+            let report = &invoice.receipt.report;
+            debug!(host = %tab.host, runs = report.runs, price = %report.price, "a tab is due");
+        }
+        Event::Paid { tab, .. } => debug!(host = %tab.host, "paid a tab"),
+        Event::PaymentFailed { tab, failure } => {
+            debug!(host = %tab.host, reason = %failure, "a payment has failed");
+        }
+        Event::Revoked { reason } => debug!(%reason, "cancelling a task whose right was withdrawn"),
+        _ => {}
+    }
+}
+
+/// Stores a new task's journal, and takes the advance from its token.
 fn create_journal(
     store: &Store,
     tokens: &Tokens,
     submission: &mut Submission,
 ) -> Result<TaskJournal, TaskError> {
     let id = submission.spec.id;
+
+    // The journal and the charge to a token go into one batch, so a crash keeps both or neither.
     let mut batch = Batch::default();
     let journal = TaskJournal::stage(store, &mut batch, submission).map_err(not_accepted)?;
     let written = match submission.submitter.payer() {
@@ -451,9 +512,11 @@ fn create_journal(
         Err(TokenError::Store(error)) => return Err(not_accepted(error)),
         Err(error) => return Err(error.into()),
     }
+
     let Err(error) = store.sync() else {
         return Ok(journal);
     };
+
     // A task that was refused should not start after a restart. If it does, it must still have its
     // advance.
     if journal.remove().is_err() {
@@ -464,6 +527,7 @@ fn create_journal(
             id.short()
         )));
     }
+
     if let Payer::Token(token) = submission.submitter.payer()
         && let Err(error) = tokens.settle_task(token, id, Uftns::ZERO)
     {

@@ -76,6 +76,7 @@ pub(super) async fn prepare(
     submitter: Caller,
 ) -> Result<Submission, TaskError> {
     complete_options(&mut spec, context.services.me(), context.services.kind())?;
+
     let services = &context.services;
     let options = &spec.options;
     if let Some(host) = options
@@ -97,10 +98,13 @@ pub(super) async fn prepare(
             services.account()
         )));
     }
+
     let payer = options
         .mandate
         .as_ref()
         .map_or_else(|| services.account(), |mandate| mandate.terms.payer);
+
+    // Decide which agents may take the task, and the highest rate that it accepts.
     let (agents, rate_max) = match &spec.program {
         Program::Wasm(_) => (
             None,
@@ -123,6 +127,7 @@ pub(super) async fn prepare(
                 is_batch,
                 accepts_absent,
             };
+
             // A caller who names the hosts has chosen the pool.
             let query = AgentQuery {
                 pool: query.pool.or((!hosts.is_empty()).then_some(Pool::Any)),
@@ -133,6 +138,7 @@ pub(super) async fn prepare(
                 // This node's own agent must not hide those of the other members.
                 agents.owner = context.narrow(query).await?.query.owner;
             }
+
             // A token or a login must not choose what a short name means for the node's owner.
             let may_pin = !services.kind().is_membership_closed()
                 && (submitter.has_owner_rights() || query.owner.is_none());
@@ -142,6 +148,7 @@ pub(super) async fn prepare(
             (Some(agents), median.0.saturating_mul(AGENT_RATE_FACTOR))
         }
     };
+
     let listing = services
         .ledger
         .reader()
@@ -163,6 +170,7 @@ pub(super) async fn prepare(
         advance: Uftns::ZERO,
         token_name: None,
     };
+
     context
         .executor
         .kill_switch
@@ -184,6 +192,7 @@ fn complete_options(spec: &mut TaskSpec, me: NodeId, kind: NetworkKind) -> Resul
             "{option} works only in a private mesh"
         )));
     }
+
     if matches!(spec.program, Program::Native(_)) {
         spec.options.verify = Some(Verify::Never);
         // Any stranger could accept a native job, read its inputs and forge its results.
@@ -198,6 +207,7 @@ fn complete_options(spec: &mut TaskSpec, me: NodeId, kind: NetworkKind) -> Resul
             spec.options.hosts = vec![me];
         }
     }
+
     if !spec.options.secrets.is_empty()
         && spec.options.hosts.is_empty()
         && !kind.is_membership_closed()
@@ -208,6 +218,7 @@ fn complete_options(spec: &mut TaskSpec, me: NodeId, kind: NetworkKind) -> Resul
                 .to_owned(),
         ));
     }
+
     spec.options
         .verify
         .get_or_insert(if kind.trusts_reports() || spec.options.is_group() {
@@ -215,6 +226,7 @@ fn complete_options(spec: &mut TaskSpec, me: NodeId, kind: NetworkKind) -> Resul
         } else {
             Verify::Sampled
         });
+
     if spec.options.within_ms.is_some() {
         spec.options.prefer = Prefer::Green;
     }
@@ -314,6 +326,7 @@ pub(super) async fn lease_remaining_inputs(
     let spec = &submission.spec;
     let blobs = context.services.blobs.clone();
     let me = context.services.me();
+
     let (module, files, trees) = inputs_of(spec);
     read_listings(context, spec, submission.submitter, move || {
         let mut leases: DistinctLeases =
@@ -374,10 +387,12 @@ fn lease_inputs_now(
             .ok_or(BlobError::Missing(blob.hash))
             .map_err(missing)
     };
+
     let mut leases = files
         .into_iter()
         .map(get)
         .collect::<Result<DistinctLeases, _>>()?;
+
     if let Some(module) = module {
         let module = get(module)?;
         let mut header = Vec::new();
@@ -387,6 +402,7 @@ fn lease_inputs_now(
         check_module_header(&header).map_err(|error| TaskError::Invalid(error.to_string()))?;
         leases.extend([module]);
     }
+
     for tree in trees {
         leases.extend(blobs.tree(me, &tree).map_err(missing)?.1);
     }
@@ -414,9 +430,11 @@ pub(super) async fn find_agents(
         is_batch,
         ..
     } = search;
+
     let shares_names = context.services.kind().is_membership_closed();
     query.owner = query.owner.or_else(|| context.memory.pinned(query.name?));
     let own = context.services.account();
+
     // A tool acts on its own machine, so another member's agent of the same name is no substitute.
     let has_tools = context
         .services
@@ -427,6 +445,8 @@ pub(super) async fn find_agents(
     if shares_names && has_tools && !is_remote {
         query.owner.get_or_insert(own);
     }
+
+    // An agent that has just been attached may not be in the registry yet, so search for a while.
     let started = monotonic();
     let (Narrowed { mut query, advice }, mut sellers) = loop {
         let narrowed = Box::pin(context.narrow(query)).await?;
@@ -436,12 +456,15 @@ pub(super) async fn find_agents(
         }
         tokio::time::sleep(AGENT_POLL).await;
     };
+
     if sellers.is_empty() && is_pooled && (is_remote || !hosts.is_empty()) {
         return Err(TaskError::NotFound(format!(
             "no agent {query} is attached to a node that the task may use; see `mesh30k mesh find \
              --capability attached`{advice}"
         )));
     }
+
+    // Decide whose agents the name means.
     let mut owners: BTreeSet<_> = sellers.iter().map(|seller| seller.owner).collect();
     let is_free = sellers
         .iter()
@@ -450,6 +473,7 @@ pub(super) async fn find_agents(
     if is_shared || shares_names && is_remote && owners.len() > 1 {
         owners.remove(&own);
     }
+
     if let Some(name) = query
         .name
         .filter(|_| !shares_names || owners.contains(&own))
@@ -464,10 +488,12 @@ pub(super) async fn find_agents(
         query.owner = owners.get(&own).or(owners.first()).copied().or(query.owner);
         sellers.retain(|seller| Some(seller.owner) == query.owner);
     }
+
     sellers.sort_by_key(|seller| seller.price);
     let Some(cheapest) = sellers.first() else {
         return Err(why_absent(context, &query, &advice).await?);
     };
+
     let median = context
         .services
         .ledger
@@ -519,11 +545,13 @@ async fn find_sellers(
         record.host != services.me()
             && registry.state(record.agent, services.mesh.now()) == Some(AgentState::Offline)
     };
+
     let mut available: Vec<_> = records
         .iter()
         .filter(|record| is_seller(context, &registry, record))
         .collect();
     let offline: Vec<_> = records.iter().filter(is_offline).collect();
+
     let mut own = services.attached.callable_rows();
     own.retain(|row| {
         query.matches(row.name, row.skill) && query.owner.is_none_or(|owner| owner == row.owner)
@@ -540,6 +568,7 @@ async fn find_sellers(
             price: row.price_uftns,
         })
         .collect();
+
     if is_pooled || counts_absent {
         available.extend(offline);
     }
@@ -553,6 +582,7 @@ async fn find_sellers(
         })
     }));
     sellers.retain(|seller| query.owner.is_none_or(|owner| owner == seller.owner));
+
     // Otherwise, a task that names the wrong host would wait for ever.
     if is_pooled && is_remote {
         sellers.retain(|seller| seller.owner != services.account());
@@ -596,6 +626,7 @@ pub(super) async fn find_records(
         name: query.name,
         hosts: context.hosts_of(*query)?,
     };
+
     let matching = |registry: &RegistryView| {
         let mut records = search.matches(registry, mesh.now());
         records.retain(|record| {
@@ -606,6 +637,7 @@ pub(super) async fn find_records(
         });
         records
     };
+
     // A name starts wider, in order to notice a second owner.
     let mut breadth = if query.name.is_some() {
         Breadth::Medium
@@ -630,6 +662,8 @@ async fn why_absent(
 ) -> Result<TaskError, StateError> {
     let mesh = &context.services.mesh;
     let (registry, records) = find_records(context, query).await?;
+
+    // An agent of this name may have another skill.
     if let (Some(_), Some(needed), true) = (query.name, query.skill, records.is_empty()) {
         let (_, namesakes) = find_records(
             context,
@@ -649,6 +683,8 @@ async fn why_absent(
             )));
         }
     }
+
+    // It may also be a subscriber, which takes no jobs.
     if let Some(name) = query.name.filter(|_| records.is_empty()) {
         let subscribers = Query {
             capabilities: Capabilities::ACTUATE,
@@ -668,6 +704,7 @@ async fn why_absent(
             return Ok(TaskError::Invalid(crate::attached::takes_no_jobs(name)));
         }
     }
+
     let what = if query.name.is_none() && query.skill.is_some() {
         "agent with the skill"
     } else {

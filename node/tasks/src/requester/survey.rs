@@ -98,6 +98,7 @@ impl Surveyor<'_> {
             survey.exclude(&denied);
             return Ok(());
         }
+
         survey.freeze = self.context.executor.kill_switch.freeze_of(None);
         let (request, is_local_allowed) = self.allowed_hosts(survey)?;
         match self.submission.agents {
@@ -105,11 +106,13 @@ impl Surveyor<'_> {
             Some(agents) => self.add_own_agents(survey, &agents)?,
             None => self.add_own_machine(survey).await?,
         }
+
         match &request {
             Some(request) => self.add_others(survey, request, is_quick, breadth).await?,
             None if !survey.refusals.is_empty() => survey.breadth = Some(Breadth::Exhaustive),
             None => {}
         }
+
         self.explain_refusals(survey);
         self.expect_temporary_members(survey)
     }
@@ -126,6 +129,7 @@ impl Surveyor<'_> {
         {
             return Ok(());
         }
+
         let ledger = &self.context.services.ledger;
         let now = ledger.reader().tip().time;
         if ledger
@@ -165,6 +169,8 @@ impl Surveyor<'_> {
             self.add_offers(survey, members, is_quick).await;
             return Ok(());
         }
+
+        // Otherwise, the registry narrows the choice to a shortlist.
         let shortlist = self
             .context
             .shortlist(request, self.submission.spec.options.prefer, &mut breadth)
@@ -213,6 +219,7 @@ impl Surveyor<'_> {
         let options = &self.submission.spec.options;
         let roster = services.ledger.reader().roster();
         let me = services.me();
+
         let mut hosts = self
             .context
             .hosts_of(self.submission.agents.unwrap_or_default())?;
@@ -224,6 +231,7 @@ impl Surveyor<'_> {
             roster.nodes.contains_key(host)
                 && hosts.as_ref().is_none_or(|hosts| hosts.contains(host))
         };
+
         let mut excluded: BTreeSet<NodeId> = self
             .context
             .memory
@@ -237,24 +245,28 @@ impl Surveyor<'_> {
             )));
         }
         excluded.extend(options.excluded_host);
+
         // The owner of a node that takes no tasks does not expect their own tasks to run there by
         // chance.
         let is_unwanted = !services.settings.enabled
             && !options.hosts.contains(&me)
             && self.submission.agents.is_none();
         let is_local_allowed = is_wanted(&me) && !is_unwanted && !excluded.contains(&me);
+
         excluded.insert(me);
         let is_allowed = |host: &NodeId| is_wanted(host) && !excluded.contains(host);
         let has_others = match &hosts {
             Some(hosts) => hosts.iter().any(is_allowed),
             None => roster.nodes.keys().any(is_allowed),
         };
+
         survey.is_forbidden = !has_others && !is_local_allowed;
         if survey.is_forbidden && survey.obstacle.is_none() && options.excluded_host == Some(me) {
             let reason =
                 "there is no other node for this task; remove --remote to run it on this node";
             survey.obstacle = Some(Failure::declined(reason.to_owned()));
         }
+
         Ok((
             has_others.then(|| self.request(hosts, excluded)),
             is_local_allowed,
@@ -283,34 +295,34 @@ impl Surveyor<'_> {
         let roster = services.ledger.reader().roster();
         let freezes = services.mesh.freezes().view();
         let at = services.mesh.now();
-        let mut agents = roster
+        let agents = roster
             .hosted_by(services.me())
             .filter(|agent| agent.capabilities.contains(Capabilities::COMPUTE));
+
         let mut obstacle = freezes
             .active()
             .scope(Scope::Global, at)
             .map(PlacementError::Frozen);
-        let agent = agents.find(|agent| {
-            obstacle = self
-                .context
-                .executor
-                .kill_switch
-                .check_agent(agent.id)
-                .err();
-            obstacle.is_none()
-        });
-        obstacle.map_or(Ok(agent.map(|agent| agent.id)), Err)
+        for agent in agents {
+            match self.context.executor.kill_switch.check_agent(agent.id) {
+                Ok(()) => return Ok(Some(agent.id)),
+                Err(error) => obstacle = Some(error),
+            }
+        }
+        obstacle.map_or(Ok(None), Err)
     }
 
     async fn add_own_machine(&self, survey: &mut Survey) -> Result<(), StateError> {
         let services = &self.context.services;
         let me = services.me();
-        let Ok(agent) = self
-            .own_agent()
-            .inspect_err(|obstacle| survey.exclude_host(me, obstacle))
-        else {
-            return Ok(());
+        let agent = match self.own_agent() {
+            Ok(agent) => agent,
+            Err(obstacle) => {
+                survey.exclude_host(me, &obstacle);
+                return Ok(());
+            }
         };
+
         let idle = self.own_candidate(None)?;
         let target = |candidate, fingerprint| Target {
             candidate,
@@ -319,12 +331,14 @@ impl Surveyor<'_> {
             quote: None,
             fingerprint,
         };
+
         match &self.submission.spec.program {
             Program::Wasm(program) => {
                 if let Err(refusal) = self.context.executor.check_not_draining() {
                     survey.refusals.push((me, refusal));
                     return Ok(());
                 }
+
                 let is_foreign = self.context.executor.is_foreign(self.submission.person());
                 let load = if is_foreign {
                     services.sandbox.foreign_load()
@@ -338,6 +352,7 @@ impl Surveyor<'_> {
                 } else {
                     module.size
                 };
+
                 survey.targets.push(target(
                     Candidate {
                         slots: load.slots,
@@ -391,6 +406,7 @@ impl Surveyor<'_> {
             .into_iter()
             .filter(|row| agents.matches(row.name, row.skill));
         let is_current = |agent| !services.attached.contexts().is_catching_up(agent);
+
         for row in rows.filter(|row| (row.is_present && is_current(row.agent)) || self.is_patient())
         {
             if self.closes_cycle(survey, row.agent) {
@@ -416,6 +432,7 @@ impl Surveyor<'_> {
                 survey.is_forbidden = true;
                 continue;
             }
+
             if let Err(obstacle) = self.context.executor.kill_switch.check_agent(row.agent) {
                 survey.exclude_host(services.me(), &obstacle);
                 continue;
@@ -426,6 +443,7 @@ impl Surveyor<'_> {
                 survey.refusals.push((services.me(), refusal));
                 continue;
             }
+
             let candidate = self.own_candidate(Some(row.agent))?;
             let candidate = Candidate {
                 slots: row.slots.into(),
@@ -525,6 +543,7 @@ impl Surveyor<'_> {
             .node(host)
             .map(|node| services.power(&node, reading))
             .transpose()?;
+
         Ok(Candidate {
             id: CandidateId { host, agent: None },
             is_local: host == services.me(),

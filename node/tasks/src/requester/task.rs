@@ -202,6 +202,7 @@ impl Task {
                     )))),
                 },
             );
+
         let lease = services.blobs.get(services.me(), &output.await?);
         lease.ok_or_else(|| {
             TaskError::NotFound(format!(
@@ -266,10 +267,10 @@ impl Task {
             &task.submission(),
             max_cost_uftns.is_some() || mandate.is_some(),
         )?;
-        mandate
-            .iter()
-            .try_for_each(check_mandate)
-            .map_err(|error| TaskError::Invalid(error.to_string()))?;
+
+        if let Some(mandate) = &mandate {
+            check_mandate(mandate).map_err(|error| TaskError::Invalid(error.to_string()))?;
+        }
         if mandate.as_ref().is_some_and(|it| {
             (it.terms.task, it.terms.payer) != (task.id(), task.submission().payer)
         }) {
@@ -284,6 +285,7 @@ impl Task {
                 "account {payer} must approve the new limit; add --key with its key"
             )));
         }
+
         if tokio::time::timeout(SETTLE_WAIT, self.settled())
             .await
             .is_err()
@@ -292,6 +294,7 @@ impl Task {
                 "the task's payments are still waiting for the ledger; try again later".to_owned(),
             ));
         }
+
         let inherited = self.lease_inherited().await?;
         let inputs = lease_own_inputs(
             &self.0.context,
@@ -302,6 +305,8 @@ impl Task {
         .await?;
         let inputs = sync_inputs(&self.0.context, inputs).await?;
         let admission = self.0.context.backlog.admit(&task.submission(), inputs)?;
+
+        // Another retry may have started during the waits above, so check again under the lock.
         let _turn = task.retrying.lock().await;
         let status = self.status();
         let resources = changed_resources(&task.submission().spec.program, limits)?;
@@ -322,6 +327,7 @@ impl Task {
             }
             _ => self.renew_secrets(secrets).await?,
         }
+
         if let Some(resources) = resources {
             task.log(Event::LimitsChanged(resources));
         }
@@ -333,6 +339,7 @@ impl Task {
         task.set_queue_state(QueueState::Starting);
         *task.dependencies.lock() = dependencies;
         self.enqueue(admission).await;
+
         let status = self.status();
         task.sync().await.map(|()| status).map_err(|error| {
             TaskError::Unavailable(format!(
@@ -354,6 +361,7 @@ impl Task {
                 .tree(services.me(), &tree)
                 .map(|(_, leases)| leases)
         };
+
         let leased = read_listings(
             &self.0.context,
             &self.submission().spec,
@@ -382,6 +390,7 @@ impl Task {
             .spec
             .check_parts(&secrets)
             .map_err(|error| TaskError::Invalid(error.to_string()))?;
+
         let file = task.secret_file.clone();
         let written = blocking(move || file.write(secrets)).await;
         written.map_err(|error| {
@@ -501,6 +510,7 @@ fn changed_resources(
     if limits == NewLimits::default() {
         return Ok(None);
     }
+
     // The limits of a WASI job belong to its hash, which the task's receipts and cached results
     // name.
     let Program::Native(program) = program else {
@@ -510,6 +520,7 @@ fn changed_resources(
                 .to_owned(),
         ));
     };
+
     let requirements = Requirements {
         resources: limits.applied_to(program.resources),
         ..program.requirements()

@@ -94,6 +94,7 @@ impl Tasks {
             .mode(0o700)
             .create(dir)
             .map_err(|error| FileError::unwritten(dir, error))?;
+
         let memory = Memory::open(dir)?;
         let free_work = FreeWork::start(Arc::clone(&services));
         let (backlog, commands) = BacklogHandle::new();
@@ -146,6 +147,7 @@ impl Tasks {
                 }
             }
         }
+
         // A resumed task may catch a liar at once, and must then find the other tasks.
         retained.lock().clone_from(&tasks);
         keep_inputs_for_retry(
@@ -153,6 +155,7 @@ impl Tasks {
             tasks.values().map(|task| &*task.0.task),
         );
         let protection = protect_blobs(&context, tasks.values());
+
         for task in tasks.values() {
             let stored = &task.0.task;
             let is_blocked = stored.record().is_blocked();
@@ -165,6 +168,7 @@ impl Tasks {
             }
             resume(task, &mut idle, protection.clone());
         }
+
         let open = tasks
             .iter()
             .filter(|(_, task)| task.0.task.record().ended().is_none());
@@ -190,20 +194,19 @@ impl Tasks {
         if let Some(damaged) = self.damaged.get(&spec.id) {
             return Err(damaged.refusal());
         }
+
+        // A client may repeat its submission, and then gets the task that it has created.
         let existing = self.lock().get(&spec.id).cloned();
         if let Some(task) = existing {
-            let taken = || {
-                TaskError::Conflict(format!(
+            if task.submitter() != new.submitter {
+                return Err(TaskError::Conflict(format!(
                     "task id {} is already in use; choose a random id",
                     spec.id
-                ))
-            };
-            return if task.submitter() == new.submitter {
-                Ok(task)
-            } else {
-                Err(taken())
-            };
+                )));
+            }
+            return Ok(task);
         }
+
         let fallback = new
             .has_free_fallback
             .then(|| new.clone().free_on(self.context.services.me()));
@@ -211,6 +214,10 @@ impl Tasks {
         // listings bound it.
         match (gate::exempt(self.start(new)).await, fallback) {
             (Err(TaskError::Token(_) | TaskError::Funds(_)), Some(free)) => {
+                tracing::debug!(
+                    task = %free.spec.id.short(),
+                    "cannot pay for a task; running it on this node"
+                );
                 gate::exempt(self.start(free)).await
             }
             (started, _) => started,
@@ -255,6 +262,8 @@ impl Tasks {
             skipped_agents,
             ..
         } = new;
+
+        // Check the submitter's rights.
         let payer = submitter.payer();
         check_program(submitter, &spec.program)?;
         let mut token_name = None;
@@ -268,24 +277,29 @@ impl Tasks {
             check_task_listings(spec.program.mounts(), &spec.parts)
                 .map_err(|refusal| TaskError::Invalid(refusal.detail))?;
         }
+
+        // Lease the inputs, so that the blob store keeps them, and decide who pays.
         let inline = store_inputs(&self.context, inline_inputs).await?;
         let inputs = if has_inputs_of_node {
             lease_inputs(&self.context, &spec, submitter).await?
         } else {
             lease_own_inputs(&self.context, submitter, &spec, &inline).await?
         };
+
         let mut submission = prepare(&self.context, spec, &skipped_agents, submitter).await?;
         if payer.is_token() {
             self.check_balance(&submission)?;
             submission.advance = advance(&self.context.services, &submission.spec);
             submission.token_name = token_name;
         }
+
         let dependencies = self.dependencies_of(&submission).await?;
         // A task with `all` has its final size only now.
         self.tasks
             .make_room(submitter, Size::of(&submission.spec))
             .await?;
         let inputs = sync_inputs(&self.context, inputs).await?;
+
         // Other submissions may have been admitted since the first check.
         let _admission = match payer {
             Payer::Token(token) if self.has_program_limit(token, &submission.spec) => {
@@ -295,6 +309,8 @@ impl Tasks {
             }
             _ => None,
         };
+
+        // Admit the task, make it durable, and only then queue it.
         let admission = self.context.backlog.admit(&submission, inputs)?;
         submission.sequence = self.next_sequence.fetch_add(1, Ordering::Relaxed);
         let dir = self.dir.clone();
@@ -306,6 +322,7 @@ impl Tasks {
         self.lock().insert(task.0.task.id(), task.clone());
         *task.0.task.dependencies.lock() = dependencies;
         task.enqueue(admission).await;
+
         // A revocation during the submission has not seen the task.
         if task.is_token_revoked() {
             self.cancel_of_revoked_tokens().await?;
@@ -376,6 +393,7 @@ impl Tasks {
         let services = &self.context.services;
         let payer = submission.payer;
         let cost = submission.max_cost;
+
         let is_own = |agents: &AgentQuery| {
             agents.owner.is_none_or(|owner| owner == payer)
                 && services
@@ -384,6 +402,7 @@ impl Tasks {
                     .iter()
                     .any(|row| agents.matches(row.name, row.skill))
         };
+
         let balance = services
             .ledger
             .reader()

@@ -68,6 +68,7 @@ pub(super) fn authorize(
             "a token pays from its spending limit; remove --key".to_owned(),
         ));
     }
+
     let is_free = !has_models
         && (is_native || !services.kind().is_work_paid() || options.hosts == [services.me()]);
     let left = row.map_or(0, |row| row.limit_uftns.0.saturating_sub(row.spent_uftns.0));
@@ -78,6 +79,7 @@ pub(super) fn authorize(
     } else {
         affordable.min(MAX_COST_DEFAULT)
     });
+
     Ok(row
         .map(|row| row.name)
         .filter(|name| Tokens::of_agent(*name) != token))
@@ -117,6 +119,7 @@ pub(super) async fn lease_own_inputs(
              again".to_owned(),
         )
     };
+
     let (module, files, trees) = inputs_of(spec);
     if !module.iter().chain(&files).chain(&trees).all(is_own) {
         return Err(not_uploaded());
@@ -125,11 +128,13 @@ pub(super) async fn lease_own_inputs(
         Err(TaskError::NotFound(_)) => return Err(not_uploaded()),
         leased => leased?,
     };
+
     // The token's own listing may still name another person's file.
     let inputs: BTreeSet<BlobRef> = leases.iter().map(Lease::blob).collect();
     if !inputs.iter().all(is_own) {
         return Err(not_uploaded());
     }
+
     if submitter.payer().is_token() {
         context.uploads.admit(token, &inputs)?;
     }

@@ -86,10 +86,12 @@ impl Tasks {
             .connectivity()
             .ranks
             .ok_or_else(not_a_rank)?;
+
         let record = task.0.task.record();
         if record.is_gathering() {
             return Err(Failure::unavailable("the ranks have not started yet"));
         }
+
         let runs = (0..ranks.count).map_while(|part| record.latest_run(part));
         let runs: Vec<_> = runs.map(|placed| (placed.on.host, placed.id)).collect();
         if runs.contains(&(host, run)) {

@@ -104,6 +104,7 @@ impl Uploads {
             tokens: services.tokens.clone(),
             state: Arc::default(),
         };
+
         match Journal::open(uploads.path(), FORMAT) {
             Ok((journal, proofs)) => {
                 let mut state = uploads.state();
@@ -213,6 +214,7 @@ impl Uploads {
             bytes: 0,
         };
         in_flight.grow_to(0, limit_bytes)?;
+
         let mut size = 0_u64;
         let mut within_quota = Ok(());
         let metered = body.map(|chunk| {
@@ -223,6 +225,7 @@ impl Uploads {
                 .map(|()| chunk)
                 .map_err(|error| error.to_string())
         });
+
         let stored = self.blobs.upload(metered).await;
         within_quota?;
         let blob = stored?;
@@ -342,6 +345,7 @@ impl Uploads {
             compacted,
             quotas,
         } = state;
+
         let is_valid = |token: &TokenId| *token == LOGINS || self.tokens.row(*token).is_some();
         for quota in quotas.values_mut() {
             quota.refresh(self);
@@ -351,6 +355,7 @@ impl Uploads {
             is_valid(token) && self.blobs.retention(blob) != Retention::Absent
         });
         *compacted = proofs.len();
+
         *journal = None;
         let path = self.path();
         if let Err(error) = std::fs::remove_file(&path)
@@ -362,6 +367,7 @@ impl Uploads {
                 error,
             });
         }
+
         let records: Vec<Proof> = proofs.iter().copied().collect();
         *journal = Some(Journal::create(path, FORMAT, &records)?);
         Ok(())

@@ -58,6 +58,7 @@ impl JobTunnels {
             }
             std::future::pending().await
         };
+
         let serve_dials = async {
             while let Some(dial) = job.run.portal.next_dial().await {
                 let carried = Box::pin(Arc::clone(&self).carry(job.clone(), dial));
@@ -68,6 +69,7 @@ impl JobTunnels {
                 });
             }
         };
+
         tokio::select! {
             () = serve_dials => {}
             () = learn_ranks => {}

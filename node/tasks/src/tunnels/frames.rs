@@ -71,6 +71,7 @@ pub(super) async fn carry(
             }
         }
     };
+
     let inbound = async {
         loop {
             match read(&mut tunnel_reader).await? {
@@ -85,6 +86,7 @@ pub(super) async fn carry(
             }
         }
     };
+
     let ((), delivered) = tokio::try_join!(outbound, inbound)?;
     // The other side may have closed first.
     drop(tunnel_writer.shutdown().await);

@@ -142,6 +142,7 @@ impl JobTunnels {
     /// listens on the port.
     pub async fn open(&self, task: &Task, part: u32, target: Target) -> Result<JobTunnel, Failure> {
         self.check_target(&target)?;
+
         let mut failure = Failure::unavailable(format!("part {part} has not started yet"));
         // While a host is silent, the part may have a second run. The older one survives, so it
         // comes first.
@@ -314,6 +315,7 @@ impl JobTunnels {
                 {
                     return Err(Failure::forbidden("the opener does not host that rank"));
                 }
+
                 Ok(Endpoint::Rank(
                     run.portal.connect_from(from, id.part, port).await?,
                 ))
@@ -325,6 +327,7 @@ impl JobTunnels {
                     .filter(|task| task.may_call_models(opener, run));
                 let task =
                     task.ok_or_else(|| Failure::forbidden("this run may not call models"))?;
+
                 let (stream, served) = duplex(GATEWAY_BUFFER_BYTES);
                 let connection = GatewayConnection {
                     task: task.clone(),

@@ -34,6 +34,7 @@ pub(super) async fn serve(
         mut exit,
     } = shell;
     let (mut reader, mut writer) = split(tunnel);
+
     let input = async {
         let mut stdin = Some(stdin);
         loop {
@@ -52,6 +53,7 @@ pub(super) async fn serve(
             }
         }
     };
+
     let output = async {
         let streams = [
             (Some(stdout), Frame::Data as fn(_) -> _),
@@ -61,6 +63,7 @@ pub(super) async fn serve(
             .into_iter()
             .filter_map(|(pipe, wrap)| Some(Box::pin(chunks(pipe?).map(wrap))));
         let mut output = stream::select_all(streams);
+
         let mut code = None;
         loop {
             tokio::select! {
@@ -74,6 +77,7 @@ pub(super) async fn serve(
                 () = sleep(DRAIN_PAUSE), if code.is_some() => break,
             }
         }
+
         let code = match code {
             Some(code) => code,
             None => exit.read_u8().await?,
@@ -83,6 +87,7 @@ pub(super) async fn serve(
         sleep(CLOSE_WAIT).await;
         Ok(())
     };
+
     tokio::select! {
         left = input => left,
         ended = output => ended,

@@ -94,6 +94,7 @@ impl Contexts {
             registers: private_file::load(&file)?,
             ..State::default()
         };
+
         let mut lost = Vec::new();
         for (name, version) in Vec::from_iter(state.registers.iter()) {
             state.doubts.on_use();
@@ -102,6 +103,7 @@ impl Contexts {
             } else {
                 tracing::warn!(%name, context = %version.tree, "the files of an agent's context are missing");
                 lost.push(version.tree);
+
                 // No other host may know the switch, so this one must remember to fetch it again.
                 if let Some(switch) = state
                     .registers
@@ -121,9 +123,11 @@ impl Contexts {
                 }
             }
         }
+
         for tree in lost {
             state.registers.on_lost(tree);
         }
+
         Ok(Self(Arc::new(Shared {
             file,
             store,
@@ -146,6 +150,7 @@ impl Contexts {
             .get()
             .and_then(Weak::upgrade)
             .ok_or(ContextError::NotRunning)?;
+
         let ahead_ms = version.at.since_us(peers.mesh.now()).max(0).unsigned_abs() / 1_000;
         for name in &signed.event.names {
             self.state().doubts.raise(
@@ -153,6 +158,7 @@ impl Contexts {
                 monotonic().plus_ms(ahead_ms),
             );
         }
+
         let switch = Arc::new(Switch {
             version,
             certificate: signed.clone(),
@@ -175,6 +181,7 @@ impl Contexts {
             .filter(|name| switch.certificate.event.names.contains(name));
         let name =
             name.ok_or_else(|| Miss::new(MissReason::NoProgram, "the agent was detached"))?;
+
         state
             .registers
             .apply(name, switch)
@@ -292,6 +299,7 @@ impl Contexts {
         if let Some(directory) = self.0.store.get(hash) {
             return Ok(PreparedContext { switch, directory });
         }
+
         let (tree, leases) = Box::pin(peers.fetch(&switch.certificate)).await?;
         let shared = Arc::clone(&self.0);
         let reserve_bytes = peers.ledger.disk().limits().resume_bytes;
@@ -302,6 +310,7 @@ impl Contexts {
                 .collect();
             shared.store.unpack(hash, &tree, &sources, reserve_bytes)
         });
+
         Ok(PreparedContext {
             switch,
             directory: unpacking.await??,
@@ -320,6 +329,7 @@ impl Contexts {
                 .then(|| (state.revision, state.registers.clone()));
             (unsaved, self.0.store.unused())
         };
+
         if let Some((revision, registers)) = unsaved {
             let file = self.0.file.clone();
             spawn_blocking("context-save", move || {
@@ -329,6 +339,7 @@ impl Contexts {
             self.state().saved_revision = revision;
             on_saved();
         }
+
         for hash in unused {
             let shared = Arc::clone(&self.0);
             spawn_blocking("context-delete", move || shared.store.delete(hash)).await??;

@@ -74,6 +74,7 @@ impl Peers {
         let tree = context
             .ok_or_else(|| Failure::declined("it is not the sender"))?
             .tree;
+
         if !signed
             .event
             .agents
@@ -84,6 +85,7 @@ impl Peers {
                 "the event selects no agent of node {host}"
             )));
         }
+
         // Without the pin, an operator could read any directory of this node by naming it in an
         // event.
         let blobs = self.blobs.clone();
@@ -114,9 +116,11 @@ impl Peers {
             .context
             .as_ref()
             .ok_or(ContextError::NoContext)?;
+
         if context.tree.size > TREE_BYTES_MAX as u64 {
             return Err(BlobError::from(TreeError::Malformed).into());
         }
+
         let ticket = self.ticket(signed).await?;
         let listing = self.blobs.fetch(&ticket, context.tree, &[]).await?;
         let listing =
@@ -136,11 +140,13 @@ impl Peers {
         else {
             return Vec::new();
         };
+
         let me = self.mesh.me();
         let all = self.other_hosts();
         if all.len() <= ASKED_MAX {
             return all.into_iter().collect();
         }
+
         let registry = self
             .search(&Search {
                 name: Some(first),
@@ -151,12 +157,15 @@ impl Peers {
         let mut namesakes: Vec<_> = records
             .filter(|it| it.host != me && it.name.is_some_and(|name| names.contains(&name)))
             .collect();
+
+        // The hash gives each host and each round another sample.
         namesakes.sort_by_cached_key(|it| {
             (
                 it.name != Some(first),
                 Hash::of(&encode(&(me, it.host, round as u64))),
             )
         });
+
         let mut seen = BTreeSet::new();
         namesakes
             .iter()
@@ -196,6 +205,7 @@ impl Peers {
         if source == self.mesh.me() {
             return self.grant(source, signed).await.map_err(refused);
         }
+
         match self
             .ask(source, ContextTicketRequest(signed.clone()))
             .await

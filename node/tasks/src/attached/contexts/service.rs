@@ -101,10 +101,12 @@ impl ContextService {
             .into_iter()
             .filter(|(_, name, _)| digests.contains_key(name));
         let current = listed.map(|(_, name, tree)| (name, tree)).collect();
+
         let mut state = self.contexts.state();
         if digests.values().any(|it| it.known.is_some()) {
             state.doubts.on_use();
         }
+
         let is_missed = |switch: &&Switch<SignedEvent>| {
             let event = &switch.certificate.event;
             let mut named = event.names.iter().filter_map(|name| digests.get(name));
@@ -119,6 +121,7 @@ impl ContextService {
             .rev()
             .filter(is_missed)
             .take(SWITCHES_MAX);
+
         ContextNews {
             missed: missed.map(|switch| switch.certificate.clone()).collect(),
             current,
@@ -221,6 +224,7 @@ impl ContextService {
     async fn ask_peers(&self, round: usize) -> bool {
         let digests = self.digests();
         let names: BTreeSet<AgentName> = digests.iter().map(|it| it.name).collect();
+
         // One event may name several agents of this host, of which only some have switched.
         let own = self.news(
             self.peers.mesh.me(),
@@ -228,6 +232,7 @@ impl ContextService {
             &digests,
         );
         let mut is_complete = self.learn(own.missed);
+
         let request = ContextsRequest(digests);
         let hosts = self.peers.choose(&names, round).await;
         let asked = monotonic();
@@ -235,6 +240,7 @@ impl ContextService {
             .into_iter()
             .map(|host| self.peers.ask(host, request.clone()))
             .collect();
+
         let mut elsewhere = Vec::new();
         while let Some(answer) = answers.next().await {
             let Ok(news) = answer else {
@@ -249,6 +255,8 @@ impl ContextService {
                     .filter(|(name, _)| names.contains(name)),
             );
         }
+
+        // Note the names whose context differs on another host.
         let mut state = self.contexts.state();
         elsewhere.retain(|(name, tree)| state.registers.current(*name).map(|it| it.tree) != *tree);
         state.differing = elsewhere.into_iter().map(|(name, _)| name).collect();
@@ -274,10 +282,12 @@ impl ContextService {
             return true;
         }
         self.contexts.state().doubts.on_use();
+
         // The system clock cannot tell whether T has passed.
         if !self.peers.mesh.clock().is_synced() {
             return false;
         }
+
         let is_complete = events.len() < SWITCHES_MAX;
         for signed in events.into_iter().take(SWITCHES_MAX) {
             let Some(version) =
@@ -285,6 +295,7 @@ impl ContextService {
             else {
                 continue;
             };
+
             match self.peers.verify(&signed) {
                 Ok(()) => self.note_missed(&Arc::new(Switch {
                     version,
@@ -300,10 +311,12 @@ impl ContextService {
         let event = &switch.certificate.event;
         let owner = self.peers.ledger.wallet().account();
         let caller = KeyPolicy::single(switch.certificate.authority()).account();
+
         let state = &mut *self.contexts.state();
         if state.registers.is_cancelled(event.id) {
             return;
         }
+
         for (agent, (name, allow)) in &state.agents {
             let is_selected = event.names.contains(name)
                 && self.peers.selects(event, self.peers.mesh.me(), *agent);

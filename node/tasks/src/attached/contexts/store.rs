@@ -66,15 +66,16 @@ impl Store {
                 );
             }
         }
+
         let store = Self {
             root,
             unpacked: Mutex::new(unpacked),
             writer: Mutex::default(),
         };
         store.clear_scratch()?;
-        damaged
-            .into_iter()
-            .try_for_each(|hash| store.delete(hash))?;
+        for hash in damaged {
+            store.delete(hash)?;
+        }
         Ok(store)
     }
 
@@ -96,14 +97,18 @@ impl Store {
         if let Some(unpacked) = self.get(hash) {
             return Ok(unpacked);
         }
+
         let bytes = check_size(tree)?;
         self.check_room(bytes)?;
         self.check_disk(bytes, reserve_bytes)?;
+
+        // The directory appears by a rename, so that a crash never leaves half of it.
         let scratch = self.clear_scratch()?;
         if let Err(error) = write_tree(&scratch, tree, sources) {
             self.clear_scratch()?;
             return Err(error);
         }
+
         let path = self.root.join(hash.to_string());
         mesh30k_files::replace(
             &path.with_extension(LISTING),
@@ -111,6 +116,7 @@ impl Store {
             Access::Owner,
         )?;
         fs::rename(&scratch, &path)?;
+
         let unpacked = Arc::new(Unpacked { path, bytes });
         self.unpacked.lock().insert(hash, Arc::clone(&unpacked));
         File::open(&self.root)?.sync_all()?;
@@ -215,6 +221,7 @@ fn write_tree(
             is_durable: true,
         },
     )?;
+
     for (name, entry) in tree.entries() {
         if matches!(entry, TreeEntry::Link(_)) {
             return Err(ContextError::Link);
@@ -223,6 +230,7 @@ fn write_tree(
             confined.create_directory(Path::new(name))?;
             continue;
         };
+
         let source = sources.get(&blob).ok_or(BlobError::Missing(blob.hash))?;
         let mode = if matches!(entry, TreeEntry::Executable(_)) {
             0o555

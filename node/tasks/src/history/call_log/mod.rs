@@ -189,6 +189,7 @@ impl Calls {
             .copied()
             .find(has_ended)
             .or(numbers.first().copied())?;
+
         numbers.remove(&number);
         if numbers.is_empty() {
             self.by_payer.remove(&payer);

@@ -60,16 +60,20 @@ impl Writer {
         let mut changes = self.log.0.subscribe();
         loop {
             drop(changes.wait_for(|calls| calls.version > self.written).await);
+
+            // Collect further changes for a moment, unless a caller waits for the write.
             let written = self.written;
             let awaited = async { drop(changes.wait_for(|calls| calls.awaited > written).await) };
             shutdown
                 .run_until_cancelled(timeout(BATCH_DELAY, awaited))
                 .await;
+
             let outcome;
             (outcome, self) = blocking(move || (self.write(), self)).await;
             self.log
                 .0
                 .send_modify(|calls| calls.stored = outcome.is_ok().then_some(self.written));
+
             if let Err(error) = outcome {
                 tracing::warn!(%error, "cannot write the history of model calls");
                 sleep(FAILURE_PAUSE).await;

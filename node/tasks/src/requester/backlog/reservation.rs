@@ -111,6 +111,7 @@ fn reservation_for(
             return Err(Failure::internal("the candidate for a call names no agent"));
         }
     };
+
     Ok(Reservation {
         id,
         token: submission.token_name,

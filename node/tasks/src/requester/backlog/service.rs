@@ -103,6 +103,7 @@ impl Service {
     /// Executes the backlog's actions, and returns the time until it has more.
     fn act(&mut self) -> Duration {
         self.follow_freeze();
+
         let at = monotonic();
         let mut expired = Vec::new();
         let mut started = Vec::new();
@@ -128,6 +129,7 @@ impl Service {
                 Action::Expire { sequence } => expired.push(sequence),
             }
         }
+
         for class in started {
             self.prune(class);
         }
@@ -137,6 +139,7 @@ impl Service {
             }
             return Duration::ZERO;
         }
+
         let freeze_check = (!self.timed.is_empty()).then(|| at.plus_ms(FREEZE_CHECK_MS));
         let wake = self
             .backlog
@@ -144,9 +147,10 @@ impl Service {
             .into_iter()
             .chain(freeze_check)
             .min();
-        wake.map_or(Duration::MAX, |wake| {
-            Duration::from_millis(wake.since_ms(at))
-        })
+        match wake {
+            Some(wake) => Duration::from_millis(wake.since_ms(at)),
+            None => Duration::MAX,
+        }
     }
 
     fn on_command(&mut self, command: Command) {
@@ -174,6 +178,7 @@ impl Service {
                 let Some(shared) = self.classes.get_mut(&class) else {
                     return;
                 };
+
                 shared.reason.set(describe(&self.context, &hosts, &survey));
                 shared.survey = Some(Box::new(survey));
                 self.backlog.on_survey(class, hosts, monotonic());
@@ -184,9 +189,12 @@ impl Service {
             Step::Answered(id, Ok(())) => self.backlog.on_granted(id),
             Step::Answered(id, Err(error)) => {
                 tracing::debug!(%error, "a host took no reservation");
-                let held = self.take_reservation(id);
-                held.filter(|_| matches!(error, CallError::Refused(_)))
-                    .inspect(HeldReservation::mark_gone);
+                if let Some(held) = self.take_reservation(id)
+                    && matches!(error, CallError::Refused(_))
+                {
+                    held.mark_gone();
+                }
+
                 let is_final = matches!(
                     error,
                     CallError::Refused(Failure {
@@ -207,14 +215,15 @@ impl Service {
         let submission = &stored.submission();
         let sequence = submission.sequence;
         let is_cancelling = stored.record().is_cancelling();
-        // A journal that was restored from a backup may repeat a number.
         let is_late = stored
             .record()
             .check_timeout(&stored.submission(), now())
             .is_err();
+        // A journal that was restored from a backup may repeat a number.
         if is_cancelling || is_late || self.waiting.contains_key(&sequence) {
             return task.start(admission, None);
         }
+
         let at = monotonic();
         let class = Class::of(submission);
         let deadline = self.deadline(stored, at);
@@ -222,6 +231,7 @@ impl Service {
             self.timed.insert(sequence);
             stored.record_freeze(self.freeze_of(class));
         }
+
         let has_several_parts = stored.record().waiting().len() > 1;
         stored.set_queue_state(QueueState::Waiting(
             self.classes.entry(class).or_default().reason.clone(),
@@ -284,6 +294,8 @@ impl Service {
             class,
             admission,
         } = self.take(sequence)?;
+        tracing::debug!(task = %task.0.task.id().short(), ?turn, "a task leaves the backlog");
+
         let shared = self.classes.entry(class).or_default();
         let survey = shared.survey.as_deref().cloned();
         // Without a target, the survey's obstacle is the better reason.
@@ -294,6 +306,7 @@ impl Service {
         {
             shared.reason.set(waiting_behind(&task.0.task));
         }
+
         let backlog = self.context.backlog.clone();
         let probation = self.backlog.probation_of(sequence);
         let held = HeldTurn {
@@ -314,6 +327,7 @@ impl Service {
         let Some(waiting) = self.waiting.get(&sequence) else {
             return;
         };
+
         let SharedTask { context, task } = waiting.task.0.clone();
         self.steps.push(Box::pin(async move {
             let submission = &task.submission();
@@ -323,6 +337,7 @@ impl Service {
             }
             .survey(is_quick, Breadth::Narrow)
             .await;
+
             let candidates = survey
                 .targets
                 .iter()
@@ -422,13 +437,9 @@ impl Service {
             .timed
             .iter()
             .filter_map(|sequence| self.waiting.get(sequence));
-        timed.for_each(|waiting| {
-            waiting
-                .task
-                .0
-                .task
-                .record_freeze(self.freeze_of(waiting.class))
-        });
+        for Waiting { task, class, .. } in timed {
+            task.0.task.record_freeze(self.freeze_of(*class));
+        }
     }
 
     /// Returns the freeze that leaves a class no host.

@@ -36,11 +36,13 @@ impl DriverLoop<'_> {
                 .collect::<Vec<_>>()
                 .join(", ")
         };
+
         let spec = &self.task.submission().spec;
         let program = &spec.program;
         let has_environment =
             matches!(program, Program::Native(native) if native.environment.is_some());
         let is_gathering = self.task.record().is_gathering();
+
         let reason = match progress {
             Progress::Frozen(freeze) => Some(format!("waiting for a thaw: {freeze}")),
             Progress::Stuck(_) => return,

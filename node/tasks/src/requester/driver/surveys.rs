@@ -26,6 +26,7 @@ impl DriverLoop<'_> {
         if let Some(probation) = self.turn.as_mut().and_then(|held| held.probation.take()) {
             self.driver.dispatcher.share_probation(probation);
         }
+
         let inherited = self
             .turn
             .as_mut()
@@ -34,6 +35,7 @@ impl DriverLoop<'_> {
             self.start_survey(Breadth::Narrow);
             return;
         };
+
         match turn {
             Turn::Granted { on, .. } => self.driver.dispatcher.on_granted(on),
             Turn::Probe { since } => self.driver.dispatcher.on_hostless(since),
@@ -82,6 +84,7 @@ impl DriverLoop<'_> {
         if is_news {
             turn.on_running();
         }
+
         let record = self.task.record();
         let is_last_result = has_result && record.waiting().len() <= 1;
         let dispatcher = &self.driver.dispatcher;
