@@ -3,7 +3,7 @@
 set -euo pipefail
 cd "$(dirname "${BASH_SOURCE[0]}")/.."
 
-for crate in mesh30k-{ledger,consensus,types,chain-core,arrival-core,membership-core,payments,tasks-core,models-core,plans-core,api,client}; do
+for crate in mesh30k-{ledger,consensus,types,chain-core,arrival-core,membership-core,payments,agents-core,tasks-core,models-core,plans-core,api,client}; do
     heavy=$(cargo tree --locked --package "$crate" --edges normal,build,dev --prefix none --format '{p}' |
         grep -E '^(librocksdb-sys|rocksdb|libp2p[a-z-]*) v' | sort -u || true)
     if [ -n "$heavy" ]; then

@@ -14,8 +14,8 @@ use std::path::Path;
 
 use anyhow::{Context as _, Result, bail};
 use mesh30k_api::diagnosis::{Finding, FindingKind as Kind, Severity};
-use mesh30k_files::Access;
 use mesh30k_ledger::keys::PublicKey;
+use mesh30k_platform::files::Access;
 use mesh30k_platform::mounts::network_file_system;
 use serde::{Deserialize, Serialize};
 
@@ -190,7 +190,11 @@ fn create(folder: &NodeDir, invitation: Option<PublicKey>) -> Result<Claim> {
 
     let claim = Claim::new(folder, invitation);
     let path = dir.join(FILE);
-    match mesh30k_files::create(&path, &serde_json::to_vec_pretty(&claim)?, Access::Shared) {
+    match mesh30k_platform::files::create(
+        &path,
+        &serde_json::to_vec_pretty(&claim)?,
+        Access::Shared,
+    ) {
         Ok(()) => Ok(claim),
 
         // Another machine that shares the home directory created its claim first.
@@ -290,7 +294,7 @@ mod tests {
     #[test]
     fn running_node_is_never_taken_over() {
         let (_home, usual) = foreign_node(false);
-        let _lock = mesh30k_config::datadir::lock(usual.path()).unwrap();
+        let _lock = mesh30k_home::config::datadir::lock(usual.path()).unwrap();
         assert!(take(&usual, None).is_err());
         assert_ne!(choose(&usual, INVITATION).unwrap().0.path(), usual.path());
     }

@@ -8,11 +8,11 @@ use std::time::Duration;
 use std::{fs, io};
 
 use anyhow::{Error, Result, anyhow};
-use mesh30k_config::datadir::{self, DataDirError, DirLock};
-use mesh30k_files::{TEMPORARY_SUFFIX, if_present, spare};
+use mesh30k_home::config::datadir::{self, DataDirError, DirLock};
+use mesh30k_home::store::Store;
 use mesh30k_node::data_format::{self, State};
+use mesh30k_platform::files::{TEMPORARY_SUFFIX, if_present, spare};
 use mesh30k_runtime::shared_tick;
-use mesh30k_store::Store;
 
 use crate::claim::{self, Claim};
 use crate::node_dir::NodeDir;

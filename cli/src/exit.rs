@@ -6,6 +6,7 @@ use mesh30k_client::events::EventsError;
 use mesh30k_client::transaction_file::FileError;
 use mesh30k_client::wallet::WalletError;
 use mesh30k_node::data_format::FormatError;
+pub(crate) use mesh30k_terminal::UsageError;
 use mesh30k_types::failure::{Failure, FailureCode};
 
 /// The documented exit codes. In addition, a crashed node exits with
@@ -69,23 +70,6 @@ pub(crate) const EXIT_CODES: [(i32, &str); 10] = [
 #[derive(Debug, thiserror::Error)]
 #[error("exit code {0}")]
 pub(crate) struct ProgramExit(pub(crate) u8);
-
-/// An error for arguments that parse but are invalid.
-#[derive(Debug, thiserror::Error)]
-#[error("{0}")]
-pub(crate) struct UsageError(pub(crate) String);
-
-impl UsageError {
-    /// Parses an argument whose type depends on another argument, so that clap cannot parse it.
-    /// `what` names it.
-    pub(crate) fn parse<T: std::str::FromStr<Err: std::fmt::Display>>(
-        what: &str,
-        text: &str,
-    ) -> Result<T, Self> {
-        text.parse()
-            .map_err(|error| Self(format!("invalid {what} `{text}`: {error}")))
-    }
-}
 
 /// An error for a request that the CLI refuses to send. Such a request would be rejected or would
 /// harm the user.

@@ -9,7 +9,7 @@ use std::time::Duration;
 use mesh30k_api::problem::STARTING;
 use mesh30k_api::routes;
 use mesh30k_client::{ApiClient, ClientError, Liveness, REQUEST_TIMEOUT};
-use mesh30k_config::running::RunningTestnet;
+use mesh30k_home::config::running::RunningTestnet;
 use mesh30k_ledger::types::SpanMs;
 use mesh30k_runtime::clock::monotonic;
 
@@ -95,7 +95,7 @@ mod tests {
     use std::net::TcpListener;
     use std::path::PathBuf;
 
-    use mesh30k_config::running::RunningNode;
+    use mesh30k_home::config::running::RunningNode;
 
     use super::*;
 

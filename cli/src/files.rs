@@ -2,12 +2,13 @@
 
 use std::env;
 use std::fs::{self, File, Permissions};
-use std::io::{self, BufWriter, ErrorKind, Read as _, Write};
+use std::io::{self, BufWriter, ErrorKind, Write};
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, Result, bail, ensure};
-use mesh30k_files::{Access, AtomicFile};
+use mesh30k_platform::files::{Access, AtomicFile};
+use mesh30k_terminal::read_text;
 use mesh30k_terminal::{ByteStream, Escapes};
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
@@ -39,31 +40,6 @@ fn create_private(dir: &Path) -> io::Result<()> {
         fs::set_permissions(dir, Permissions::from_mode(0o700))?;
     }
     Ok(())
-}
-
-/// Reads a UTF-8 file of at most `bytes_max` bytes and strips any byte order mark.
-pub(crate) fn read_text(path: &Path, bytes_max: u64) -> Result<String> {
-    let shown = path.display();
-    let mut text = String::new();
-    let file = File::open(path).with_context(|| format!("cannot read {shown}"))?;
-    match file
-        .take(bytes_max.saturating_add(1))
-        .read_to_string(&mut text)
-    {
-        Err(error) if error.kind() == ErrorKind::InvalidData => {
-            return Err(UsageError(format!("{shown} is not valid UTF-8; save it as UTF-8")).into());
-        }
-        read => read.with_context(|| format!("cannot read {shown}"))?,
-    };
-
-    if text.len() as u64 > bytes_max {
-        return Err(UsageError(format!("{shown} has more than {bytes_max} bytes")).into());
-    }
-
-    match text.strip_prefix('\u{feff}') {
-        Some(unmarked) => Ok(unmarked.to_owned()),
-        None => Ok(text),
-    }
 }
 
 /// The field with which a later release marks an incompatible JSON file. A file without it has
@@ -190,7 +166,7 @@ pub(crate) fn replace(path: &Path, text: &str) -> Result<()> {
     if is_stream(path) {
         return create(path, text);
     }
-    mesh30k_files::replace(path, text.as_bytes(), Access::Shared)
+    mesh30k_platform::files::replace(path, text.as_bytes(), Access::Shared)
         .with_context(|| format!("writing {}", path.display()))
 }
 

@@ -13,8 +13,8 @@ use std::sync::Once;
 
 use anyhow::{Context as _, Result, ensure};
 use clap::Args;
-use mesh30k_config::datadir;
-use mesh30k_config::running::data_home;
+use mesh30k_home::config::datadir;
+use mesh30k_home::config::running::data_home;
 use mesh30k_ledger::types::Hash;
 use mesh30k_node::data_format;
 use serde::{Deserialize, Serialize};

@@ -21,7 +21,6 @@ mod damage;
 mod diagnosis;
 mod exit;
 mod failover;
-mod fetch;
 mod files;
 mod help;
 mod joined;
@@ -50,9 +49,10 @@ use std::io::ErrorKind;
 use std::sync::LazyLock;
 
 use clap::{Parser, Subcommand};
-use exit::ExitCode;
-use mesh30k_config::{ownership, running};
+use mesh30k_home::config::{ownership, running};
 use mesh30k_membership::private::InvitationToken;
+
+use exit::ExitCode;
 use render::Output;
 use session::{Session, SessionArgs, WithMode};
 

@@ -5,9 +5,9 @@ use std::net::{SocketAddr, TcpListener, UdpSocket};
 use std::path::{Path, PathBuf};
 
 use anyhow::Result;
-use mesh30k_config::datadir::{self, CONFIG_FILE, GENESIS_FILE};
-use mesh30k_config::{Layers, NetworkFile, Origin, Value, compose};
-use mesh30k_keys::identity::{ACCOUNT_KEY_FILE, NodeIdentity};
+use mesh30k_home::config::datadir::{self, CONFIG_FILE, GENESIS_FILE, NETWORK_FILE};
+use mesh30k_home::config::{Layers, NetworkFile, Origin, Value, compose};
+use mesh30k_home::keys::identity::{ACCOUNT_KEY_FILE, NodeIdentity};
 use mesh30k_ledger::genesis::Genesis;
 use mesh30k_ledger::types::ChainId;
 use mesh30k_membership::probe::socket_of;
@@ -18,7 +18,6 @@ use crate::exit::UsageError;
 use crate::files::{read_json, replace};
 use crate::output::note;
 
-pub(crate) const NETWORK_FILE: &str = "network.json";
 /// Number of consecutive ports to try when looking for a free default port.
 const PORTS: u16 = 100;
 
@@ -89,7 +88,7 @@ impl NodeDir {
 
     /// Returns whether a node has run here, so that missing files can be restored.
     pub(crate) fn has_spare_copies(&self) -> bool {
-        self.dir.join(mesh30k_files::spare::DIR).is_dir()
+        self.dir.join(mesh30k_platform::files::spare::DIR).is_dir()
     }
 
     /// Returns the PID of the process that runs the node, if any.

@@ -181,33 +181,6 @@ pub(crate) fn query(name: AgentName, seller: Option<AccountId>) -> ListingsQuery
     }
 }
 
-/// Returns the accounts of the current operator keys on the ledger.
-pub(crate) fn operator_accounts(client: &ApiClient) -> Result<Vec<AccountId>, ClientError> {
-    let keys = client.operators()?.keys.into_iter();
-    Ok(keys.map(|key| KeyPolicy::single(key).account()).collect())
-}
-
-/// Returns the names of the operators' programs, the best rated or oldest first.
-pub(crate) fn operators_names(client: &ApiClient) -> Result<Vec<AgentName>, ClientError> {
-    let query = ListingsQuery {
-        kind: Some("program".to_owned()),
-        operators: true,
-        ..ListingsQuery::default()
-    };
-    let mut names = Vec::new();
-    for name in client
-        .call(routes::LISTINGS.query(&query))?
-        .rows
-        .iter()
-        .filter_map(|row| program_name(&row.record))
-    {
-        if !names.contains(&name) {
-            names.push(name);
-        }
-    }
-    Ok(names)
-}
-
 /// Returns the path of the module in a program's directory.
 pub(crate) fn module_file(name: AgentName) -> String {
     format!("{name}.wasm")

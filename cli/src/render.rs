@@ -263,7 +263,7 @@ impl Piece {
             Self::Line(text) if !IS_STDOUT_RESERVED.load(Ordering::Relaxed) => {
                 mesh30k_terminal::print(&text)
             }
-            Self::Line(text) | Self::Stderr(text) => mesh30k_terminal::note(&text),
+            Self::Line(text) | Self::Stderr(text) => mesh30k_terminal::note(text),
             Self::Styled(line) => line.print(),
             Self::Fragment(text) => mesh30k_terminal::print_part(&text),
         }
@@ -343,7 +343,7 @@ impl Feed {
         let mut queue = |piece| match piece {
             Piece::Line(text) | Piece::Fragment(text) => self.0.line(&visible(&text)),
             Piece::Styled(line) => self.0.line(&line.to_string()),
-            Piece::Stderr(text) => mesh30k_terminal::note(&text),
+            Piece::Stderr(text) => mesh30k_terminal::note(text),
         };
         if let Err(error) = out.render(Format::selected(), &mut queue) {
             crate::output::error(&error);

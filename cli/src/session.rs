@@ -19,9 +19,9 @@ use mesh30k_client::ssh_agent::SshAgentKey;
 use mesh30k_client::urls::{node_host_and_port, with_scheme};
 use mesh30k_client::wallet::Wallet;
 use mesh30k_client::{ApiClient, ClientError};
-use mesh30k_config::running;
-use mesh30k_keys::identity::read_account_key;
-use mesh30k_keys::keystore::{
+use mesh30k_home::config::running;
+use mesh30k_home::keys::identity::read_account_key;
+use mesh30k_home::keys::keystore::{
     KeyKind, KeyName, Keystore, KeystoreError, PASSPHRASE_VARIABLE, Passphrase,
 };
 use mesh30k_ledger::key_policy::KeyPolicy;
@@ -37,9 +37,6 @@ use crate::joined::JoinedNode;
 use crate::node_dir::NodeDir;
 use crate::output::note;
 use crate::render::FormatArgs;
-
-/// The environment variable with the token of `mesh30k node mcp`.
-pub(crate) const MCP_TOKEN_VARIABLE: &str = "MESH30K_TOKEN";
 
 /// Global flags.
 #[derive(Args, Clone, Debug)]

@@ -1,6 +1,7 @@
 //! Human-readable formatting of energy, carbon, amounts and times, and parsing of percentages.
 
 use mesh30k_ledger::types::{TimeMs, Uftns, decimal};
+use mesh30k_terminal::hour;
 
 /// Parses a percentage into ppm.
 pub(crate) fn percentage(text: &str) -> Result<u32, &'static str> {
@@ -77,21 +78,6 @@ pub(crate) fn intensity(mg_per_kwh: u64) -> String {
     format!("{}.{}", mg_per_kwh / 1_000, mg_per_kwh % 1_000 / 100)
 }
 
-/// Formats the UTC hour as two digits.
-pub(crate) fn hour(time: TimeMs) -> String {
-    format!("{:02}", time.0 / 3_600_000 % 24)
-}
-
-/// Formats a UTC date and time to the minute.
-pub(crate) fn utc(time: TimeMs) -> String {
-    format!(
-        "{} {}:{:02} UTC",
-        time.date(),
-        hour(time),
-        time.0 / 60_000 % 60
-    )
-}
-
 /// Formats an instant that a reader may compare with a program's own log.
 pub(crate) fn utc_with_millis(time: TimeMs) -> String {
     let minute = time.0 / 60_000 % 60;
@@ -125,7 +111,5 @@ mod tests {
         );
         assert_eq!(ftns(1_234_567_890), "1,234.56");
         assert_eq!(intensity(410_390), "410.3");
-        assert_eq!(utc(TimeMs(951_827_415_250)), "2000-02-29 12:30 UTC");
-        assert_eq!(utc(TimeMs(1_795_896_000_000)), "2026-11-28 20:00 UTC");
     }
 }

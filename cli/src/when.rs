@@ -152,7 +152,7 @@ fn instant(text: &str) -> Option<TimeMs> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::units::utc;
+    use mesh30k_terminal::utc;
 
     #[test]
     fn times_round_trip_through_text() {

@@ -9,16 +9,22 @@
 //! | `chain/` | replicates the ledger: mempool, block production, sync and recovery |
 //! | `arrival/` | events: makes all agents act at one instant |
 //! | `membership/` | joining, heartbeats, sector Raft groups, failure detection and freezes |
-//! | `tasks/` | places and runs tasks; attached agents; the wasm sandbox |
+//! | `blobs/` | stores and transfers files by their hash |
+//! | `agents/` | attached agents: programs, models and people |
+//! | `tasks/` | places and runs tasks; the WASI and native sandboxes |
+//! | `models/` | language models: the gateway, calls and llama.cpp |
+//! | `plans/` | simulates, schedules and runs plans |
 //! | `repair/` | conflict resolution and `mesh30k doctor --fix` |
 //! | `server/` | the HTTP API, the dashboard, and the MCP and OpenAI gateways |
 //! | `client/` | the Rust client of that API |
 //!
 //! A subsystem's `core/` folder is a sans-IO crate that holds its state machines. The crate around
-//! it adds sockets, timers and files. `types/`, `api/`, `runtime/`, `config/`, `keys/`, `store/`
-//! and `grid/` are shared by all. [`data_format`] versions and migrates what they store.
+//! it adds sockets, timers and files. `types/`, `api/`, `runtime/`, `home/`, `platform/` and
+//! `resources/` are shared by all. [`data_format`] versions and migrates what they store, and
+//! [`backup`] copies it.
 #![cfg_attr(test, allow(clippy::unwrap_used, clippy::expect_used, clippy::panic))]
 
+pub mod backup;
 pub mod data_format;
 mod gossip;
 mod memory;

@@ -9,15 +9,17 @@ use futures::future::BoxFuture;
 use libp2p::identity::Keypair;
 use mesh30k_arrival::{ArrivalError, Harness};
 use mesh30k_arrival_core::hosted::Emulation;
+use mesh30k_chain::LedgerHandle;
 use mesh30k_chain::base_services::{BaseServices, BaseServicesError, BaseServicesParts};
-use mesh30k_chain::database::{self, DatabaseError};
-use mesh30k_chain::member_recovery::{SetAsideError, set_aside_abandoned_ledger};
-use mesh30k_chain::{LedgerHandle, disk};
-use mesh30k_config::datadir::{DataDir, DataDirError};
-use mesh30k_config::{Config, GenesisFileError, ListenError, NodeSettings, bind};
+use mesh30k_chain::database::{self, DatabaseError, disk};
+use mesh30k_chain::recovery::member_recovery::{SetAsideError, set_aside_abandoned_ledger};
 use mesh30k_consensus::raft::GroupSet;
 use mesh30k_consensus::storage::KvStore;
-use mesh30k_keys::identity::{IdentityError, NodeIdentity};
+use mesh30k_home::config::datadir::{DataDir, DataDirError};
+use mesh30k_home::config::{Config, GenesisFileError, ListenError, NodeSettings, bind};
+use mesh30k_home::keys::identity::{IdentityError, NodeIdentity};
+use mesh30k_home::store::{Store, StoreError};
+use mesh30k_home::tokens::{TokenError, Tokens};
 use mesh30k_ledger::features::topology::PROVEN_DAYS;
 use mesh30k_ledger::genesis::Genesis;
 use mesh30k_ledger::types::{
@@ -40,9 +42,7 @@ use mesh30k_server::{
     AllowedHosts, ApiAccess, ApiParts, ApiState, LiveHub, Member, Starting, TrendStore,
     compose_live, sample_trends,
 };
-use mesh30k_store::{Store, StoreError};
 use mesh30k_tasks::Machine;
-use mesh30k_tokens::{TokenError, Tokens};
 use tokio_util::sync::CancellationToken;
 
 use self::member::{MemberParts, start_member};
@@ -222,7 +222,7 @@ impl Node {
         } else {
             Harness::default()
         };
-        let grid = mesh30k_grid::start(&config.carbon, region, &metrics.feeds, &stop);
+        let grid = mesh30k_resources::grid::start(&config.carbon, region, &metrics.feeds, &stop);
         let (findings, copy_reports) =
             reachability::start(&base.ledger, &base.control, &config.p2p, &stop)?;
         let removal = private::start(&base.ledger, &base.control, &stop)?;

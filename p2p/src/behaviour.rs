@@ -14,16 +14,18 @@ use libp2p::{
 };
 use prometheus_client::registry::Registry;
 
-use crate::address::{ip_of, tcp_address};
-use crate::bulk::Bulk;
+use crate::admission::inbound_limits;
+use crate::admission::members_only::MembersOnly;
 use crate::config::Config;
-use crate::directory::Directory;
 use crate::error::SpawnError;
+use crate::gossip::message_ids::MessageIds;
 use crate::gossip::{self, Gossipsub};
-use crate::members_only::MembersOnly;
-use crate::message_ids::MessageIds;
+use crate::nat::relays;
+use crate::peers::address::{ip_of, tcp_address};
+use crate::peers::directory::Directory;
 use crate::spawner::TaskKind;
-use crate::{inbound_limits, relays, streams, transport};
+use crate::transport::bulk::Bulk;
+use crate::{streams, transport};
 
 /// Maximum connections per peer: the active one, plus a duplicate and a relayed connection that are
 /// still being closed.
@@ -42,8 +44,8 @@ const MAX_NEGOTIATING_STREAMS: usize = 64;
 const LOOKUP_CLOSEST_PEERS: NonZeroUsize = NonZeroUsize::MIN.saturating_add(3);
 /// Size of the per-connection handler event buffer.
 const CONNECTION_EVENTS: usize = 32;
-/// Stands for "no timeout" in a private mesh, where [`crate::deadlines`] and [`crate::keepalive`]
-/// end connections.
+/// Stands for "no timeout" in a private mesh, where [`crate::admission::deadlines`] and
+/// [`crate::transport::keepalive`] end connections.
 const NEVER: Duration = Duration::from_secs(365 * 86_400);
 
 /// All libp2p protocols of a node. Behaviours that can deny a connection are listed first, so later

@@ -7,10 +7,10 @@ use libp2p::Multiaddr;
 use libp2p::identity::Keypair;
 
 use crate::error::SpawnError;
-use crate::link_delay::LinkDelays;
-use crate::remote::PeerClassifier;
+use crate::peers::remote::PeerClassifier;
+use crate::peers::topology::{NoTopology, Topology};
 use crate::spawner::Spawner;
-use crate::topology::{NoTopology, Topology};
+use crate::transport::link_delay::LinkDelays;
 use crate::version::Version;
 
 /// Maximum length of a chain name, in bytes.

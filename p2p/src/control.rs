@@ -9,20 +9,20 @@ use prometheus_client::registry::Registry;
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio_util::sync::CancellationToken;
 
-use crate::address::is_relayed;
-use crate::address_prefix::AddressPrefix;
 use crate::command::{COMMAND_QUEUE, Command, Violation};
-use crate::connection_plan::ConnectionPlan;
 use crate::counters::Counters;
-use crate::directory::PeerInfo;
 use crate::error::{AcceptError, CommandError, NotifyError, PublishError, RequestError};
 use crate::gossip::{Token, ValidationResult};
 use crate::lane::hub::Hub;
 use crate::lane::{Inbox, Lane};
+use crate::peers::address::is_relayed;
+use crate::peers::address_prefix::AddressPrefix;
+use crate::peers::connection_plan::ConnectionPlan;
+use crate::peers::directory::PeerInfo;
+use crate::peers::remote::{PeerClass, Remote};
+use crate::peers::round_trip::UNMEASURED_TIMEOUT;
 use crate::rate_limit::{Permit, RateLimit, RateLimitError};
-use crate::remote::{PeerClass, Remote};
-use crate::round_trip::UNMEASURED_TIMEOUT;
-use crate::task_members::MemberAddresses;
+use crate::task::members::MemberAddresses;
 use crate::version::{Incompatible, Version};
 
 /// Shuts the node down when the last handle is dropped.

@@ -1,5 +1,7 @@
 //! Gossipsub configuration, peer scoring and message validation.
 
+pub(crate) mod message_ids;
+
 use std::collections::BTreeMap;
 use std::time::Duration;
 
@@ -10,11 +12,11 @@ use libp2p::gossipsub::{
 };
 use prometheus_client::registry::Registry;
 
+use self::message_ids::{DUPLICATE_CACHE_TIME, MessageIds};
 use crate::clock::{self, Instant};
 use crate::config::Config;
 use crate::error::SpawnError;
-use crate::message_ids::{DUPLICATE_CACHE_TIME, MessageIds};
-use crate::remote::Remote;
+use crate::peers::remote::Remote;
 use crate::shares::{Pool, Shares};
 
 /// Maximum size of a gossip message on the wire, including the protocol envelope, in bytes.
@@ -302,8 +304,8 @@ mod tests {
     use libp2p::PeerId;
 
     use super::*;
-    use crate::address_prefix::AddressPrefix;
-    use crate::remote::PeerClass;
+    use crate::peers::address_prefix::AddressPrefix;
+    use crate::peers::remote::PeerClass;
 
     fn remote(class: PeerClass) -> Remote {
         Remote {

@@ -107,73 +107,36 @@
 //! ```
 #![cfg_attr(test, allow(clippy::unwrap_used, clippy::expect_used, clippy::panic))]
 
-mod activity;
-mod address;
-mod address_book;
-mod address_prefix;
+mod admission;
 mod behaviour;
-mod bulk;
 mod clock;
 mod command;
 mod config;
-mod connection_plan;
 mod control;
-mod counted_socket;
 mod counters;
-mod dcutr;
-mod deadlines;
-mod dial_back;
-mod directory;
 mod error;
 mod events;
 mod gossip;
-mod guest_eviction;
-mod hole_punches;
-mod identity;
-mod inbound_limits;
-mod keepalive;
-mod known_hosts;
 mod lane;
-mod link_delay;
 mod logging;
-mod members_only;
-mod message_ids;
 mod metrics;
-mod muxer;
-mod prefix_eviction;
+mod nat;
+mod peers;
 mod rate_limit;
-mod redial;
-mod relays;
-mod remote;
-mod resolver;
-mod round_trip;
 mod shares;
-mod sockets;
 mod spawn;
 mod spawner;
 mod streams;
-mod strikes;
-mod table;
 mod task;
-mod task_commands;
-mod task_events;
-mod task_members;
-mod task_paths;
-mod task_plan;
-mod topology;
 mod transport;
 mod tunnel;
 mod version;
 
-pub use address::{ip_of, port_of, tcp_address, through_any_relay};
-pub use address_prefix::AddressPrefix;
+pub use admission::strikes::{MAX_STRIKES, STRIKE_WINDOW};
 pub use command::COMMAND_QUEUE;
 pub use config::{Config, Limits, MAX_CHAIN_NAME_BYTES, Timing, TransportKind};
-pub use connection_plan::ConnectionPlan;
 pub use control::Control;
 pub use counters::{Counters, LaneCounters, NodeCounters};
-pub use dial_back::{DIAL_BACK_TIMEOUT, dial_back};
-pub use directory::{Direction, PeerInfo};
 pub use error::{
     AcceptError, CommandError, IdentityError, NotifyError, PublishError, RequestError, SpawnError,
 };
@@ -181,23 +144,27 @@ pub use events::{EVENT_QUEUE, Event, Events, Refusal};
 pub use gossip::{
     MAX_GOSSIP_BYTES, MAX_PENDING_VALIDATIONS, MAX_TOPIC_BYTES, MAX_TOPICS, Token, ValidationResult,
 };
-pub use identity::{keypair_from_seed, peer_id_of, public_key_of};
 pub use lane::{
     INBOX_FRAMES, Inbound, Inbox, Lane, MAX_IN_FLIGHT, MAX_REASON_BYTES, NOT_A_MEMBER,
     OUTBOUND_QUEUE_FRAMES, QUEUE_BYTES, Reply, Undecodable,
 };
 pub use libp2p::identity::Keypair;
 pub use libp2p::{Multiaddr, PeerId};
-pub use link_delay::{LinkDelayError, LinkDelays};
 pub use logging::peer_span;
+pub use peers::address::{ip_of, port_of, tcp_address, through_any_relay};
+pub use peers::address_prefix::AddressPrefix;
+pub use peers::connection_plan::ConnectionPlan;
+pub use peers::directory::{Direction, PeerInfo};
+pub use peers::identity::{keypair_from_seed, peer_id_of, public_key_of};
+pub use peers::redial::MAX_TARGETS;
+pub use peers::remote::{PeerClass, PeerClassifier};
+pub use peers::topology::Topology;
 pub use rate_limit::{Permit, RateLimit, RateLimitError};
-pub use redial::MAX_TARGETS;
-pub use remote::{PeerClass, PeerClassifier};
 pub use spawn::spawn;
 pub use spawner::{Spawner, TaskKind};
 pub use streams::PeerStream;
-pub use strikes::{MAX_STRIKES, STRIKE_WINDOW};
-pub use task_members::MemberAddresses;
-pub use topology::Topology;
+pub use task::members::MemberAddresses;
+pub use transport::dial_back::{DIAL_BACK_TIMEOUT, dial_back};
+pub use transport::link_delay::{LinkDelayError, LinkDelays};
 pub use tunnel::{PendingTunnel, Tunnel, TunnelListener};
 pub use version::{Incompatible, Release, Version};

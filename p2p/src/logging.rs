@@ -37,7 +37,7 @@ mod tests {
     use libp2p::swarm::{ConnectionDenied, ListenError};
 
     use super::*;
-    use crate::inbound_limits::NoSlot;
+    use crate::admission::inbound_limits::NoSlot;
 
     #[test]
     fn denied_connection_names_its_cause() {

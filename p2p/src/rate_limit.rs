@@ -8,7 +8,7 @@ use parking_lot::Mutex;
 
 use crate::clock::{self, Instant};
 use crate::lane::Undecodable;
-use crate::remote::{PeerClass, Remote};
+use crate::peers::remote::{PeerClass, Remote};
 use crate::shares::{Pool, Shares};
 
 /// The limit for all unregistered peers of one address prefix, as a multiple of the per-peer limit.
@@ -238,7 +238,7 @@ impl Drop for Permit {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::address_prefix::AddressPrefix;
+    use crate::peers::address_prefix::AddressPrefix;
     use libp2p::PeerId;
 
     const RATE_LIMIT: RateLimit = RateLimit {

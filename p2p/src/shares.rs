@@ -7,8 +7,8 @@ use std::collections::HashMap;
 
 use libp2p::PeerId;
 
-use crate::address_prefix::AddressPrefix;
-use crate::remote::{PeerClass, Remote};
+use crate::peers::address_prefix::AddressPrefix;
+use crate::peers::remote::{PeerClass, Remote};
 
 /// Limit multiplier for trusted classes. It scales the per-prefix limit of registered nodes and the
 /// per-peer limit of validators.

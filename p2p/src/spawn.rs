@@ -9,26 +9,26 @@ use tokio::sync::{mpsc, watch};
 use tokio_util::sync::CancellationToken;
 
 use crate::behaviour;
-use crate::bulk::Bulk;
 use crate::command::COMMAND_QUEUE;
 use crate::config::Config;
-use crate::connection_plan::ConnectionPlan;
 use crate::control::{Control, Owner};
 use crate::counters::Live;
-use crate::dcutr;
-use crate::directory::Directory;
 use crate::error::SpawnError;
 use crate::events::{EVENT_QUEUE, Events};
+use crate::gossip::message_ids::MessageIds;
 use crate::lane::buffer_budget::BufferBudget;
 use crate::lane::hub::Hub;
-use crate::message_ids::MessageIds;
 use crate::metrics::CounterCollector;
-use crate::sockets::Sockets;
+use crate::nat::dcutr;
+use crate::peers::connection_plan::ConnectionPlan;
+use crate::peers::directory::Directory;
 use crate::spawner::{Spawner, TaskKind};
 use crate::streams::{self, Streams};
+use crate::task::members::MemberAddresses;
 use crate::task::{Task, Wiring};
-use crate::task_members::MemberAddresses;
 use crate::transport;
+use crate::transport::bulk::Bulk;
+use crate::transport::sockets::Sockets;
 
 /// Capacity of the queue of violation reports to the swarm task.
 const REPORT_QUEUE: usize = 256;

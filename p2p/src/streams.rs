@@ -24,10 +24,10 @@ use libp2p::{Multiaddr, PeerId, Stream, StreamProtocol};
 use libp2p_stream::{AlreadyRegistered, Control, IncomingStreams, OpenStreamError};
 use tokio::sync::{mpsc, watch};
 
-use crate::activity::{Activity, InFlight};
-use crate::address::is_relayed;
-use crate::bulk::{Bulk, BulkStream};
 use crate::lane::Lane;
+use crate::peers::activity::{Activity, InFlight};
+use crate::peers::address::is_relayed;
+use crate::transport::bulk::{Bulk, BulkStream};
 
 /// The network behaviour behind [`Streams`].
 #[derive(Default)]

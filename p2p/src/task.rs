@@ -1,6 +1,12 @@
 //! The swarm task: the event loop that owns the libp2p swarm and handles commands, violation
 //! reports, network events and timers.
 
+mod commands;
+mod events;
+pub(crate) mod members;
+mod paths;
+mod plan;
+
 use std::collections::HashMap;
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -17,31 +23,31 @@ use mesh30k_backoff::SplitMix;
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio_util::sync::{CancellationToken, DropGuard};
 
-use crate::address::ip_of;
-use crate::address_book::AddressBook;
+use self::members::{MemberAddresses, Members, Route};
+use self::paths::Exchanged;
+use self::plan::Planned;
+use crate::admission::strikes::{MAX_STRIKES, Strikes};
 use crate::behaviour::{Behaviour, BehaviourEvent, Services, ServicesEvent};
-use crate::bulk;
 use crate::clock::{self, Instant};
 use crate::command::{Command, Report, Violation};
 use crate::config::{Config, Timing};
-use crate::connection_plan::ConnectionPlan;
 use crate::counters::LiveNode;
 use crate::error::CommandError;
 use crate::events::{Event, Refusal};
+use crate::gossip::message_ids::MessageIds;
 use crate::gossip::{self, ChainTopics, PendingValidations, STRIKE_SCORE};
-use crate::hole_punches::{HolePunches, Permits};
 use crate::lane::hub::Hub;
 use crate::logging::{peer_span, with_causes};
-use crate::message_ids::MessageIds;
-use crate::redial::{Redial, Target};
-use crate::relays::Relays;
+use crate::nat::hole_punches::{HolePunches, Permits};
+use crate::nat::relays::Relays;
+use crate::peers::address::ip_of;
+use crate::peers::address_book::AddressBook;
+use crate::peers::connection_plan::ConnectionPlan;
+use crate::peers::redial::{Redial, Target};
+use crate::peers::table::Table;
+use crate::peers::topology::Topology;
 use crate::streams::Incoming;
-use crate::strikes::{MAX_STRIKES, Strikes};
-use crate::table::Table;
-use crate::task_members::{MemberAddresses, Members, Route};
-use crate::task_paths::Exchanged;
-use crate::task_plan::Planned;
-use crate::topology::Topology;
+use crate::transport::bulk;
 
 /// Number of loop iterations after which the task yields.
 const BUDGET_STEPS: u32 = 64;

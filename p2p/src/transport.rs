@@ -1,5 +1,17 @@
 //! The transport stack: TCP or in-memory sockets, always with Noise encryption and Yamux
 //! multiplexing.
+//!
+//! The submodules are the layers of this stack, the [`bulk`] connections beside it, and the check
+//! of reachability.
+
+pub(crate) mod bulk;
+mod counted_socket;
+pub(crate) mod dial_back;
+pub(crate) mod keepalive;
+pub(crate) mod link_delay;
+mod muxer;
+mod resolver;
+pub(crate) mod sockets;
 
 use std::io;
 use std::net::SocketAddr;
@@ -15,15 +27,15 @@ use libp2p::swarm::NetworkBehaviour;
 use libp2p::{Multiaddr, PeerId, Swarm, Transport, noise, relay, tcp, yamux};
 use socket2::{Domain, Socket, Type};
 
-use crate::address::{ip_of, port_of};
-use crate::bulk::{Bulk, NotMain};
+use self::bulk::{Bulk, NotMain};
+use self::counted_socket::CountedSocket;
+use self::keepalive::Keepalives;
+use self::muxer::Muxer;
+use self::resolver::Resolver;
 use crate::config::{Config, TransportKind};
-use crate::counted_socket::CountedSocket;
-use crate::directory::Directory;
 use crate::error::SpawnError;
-use crate::keepalive::{self, Keepalives};
-use crate::muxer::Muxer;
-use crate::resolver::Resolver;
+use crate::peers::address::{ip_of, port_of};
+use crate::peers::directory::Directory;
 
 pub(crate) type Carrier = Boxed<(PeerId, StreamMuxerBox)>;
 

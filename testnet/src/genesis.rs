@@ -1,7 +1,7 @@
 //! Builds the genesis of a local testnet: validators, user accounts, parameters and region tables.
 
 use anyhow::{Context as _, Result, anyhow};
-use mesh30k_config::founding;
+use mesh30k_home::config::founding;
 use mesh30k_ledger::features::faucet;
 use mesh30k_ledger::features::governance::{Constitution, ElectedRole};
 use mesh30k_ledger::features::topology::NodeRegistration;

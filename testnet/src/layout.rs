@@ -16,16 +16,16 @@ use std::os::unix::fs::DirBuilderExt as _;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, Result, anyhow, bail};
-use mesh30k_config::datadir::{self, DataDir, DataDirError, DirLock};
-use mesh30k_config::{BootstrapNode, NetworkDescription, NetworkFile, Value, compose};
-use mesh30k_files::Access;
-use mesh30k_keys::identity::{ACCOUNT_KEY_FILE, NodeIdentity, read_account_key};
-use mesh30k_keys::keystore::{Kdf, KeyName, Keystore, Passphrase};
+use mesh30k_home::config::datadir::{self, DataDir, DataDirError, DirLock};
+use mesh30k_home::config::{BootstrapNode, NetworkDescription, NetworkFile, Value, compose};
+use mesh30k_home::keys::identity::{ACCOUNT_KEY_FILE, NodeIdentity, read_account_key};
+use mesh30k_home::keys::keystore::{Kdf, KeyName, Keystore, Passphrase};
 use mesh30k_ledger::features::topology::NodeRegistration;
 use mesh30k_ledger::genesis::Genesis;
 use mesh30k_ledger::keys::{PublicKey, SecretKey};
 use mesh30k_ledger::parameters::Parameter;
 use mesh30k_ledger::types::{Hash, Region, TimeMs};
+use mesh30k_platform::files::Access;
 use mesh30k_runtime::clock::wall_ms;
 use serde::{Deserialize, Serialize};
 
@@ -479,7 +479,8 @@ impl UserKeys {
             .map_err(|error| anyhow!("cannot generate a random passphrase: {error}"))?;
         let text = hex::encode(secret);
         let path = passphrase_file(dir);
-        let written = mesh30k_files::create(&path, format!("{text}\n").as_bytes(), Access::Owner);
+        let written =
+            mesh30k_platform::files::create(&path, format!("{text}\n").as_bytes(), Access::Owner);
         written.with_context(|| format!("cannot write {}", path.display()))?;
 
         let keystore = Keystore::new(keys_dir(dir));
@@ -540,7 +541,7 @@ fn listen_address(port: u16) -> String {
 }
 
 fn write(path: &Path, content: &[u8]) -> Result<()> {
-    mesh30k_files::replace(path, content, Access::Shared)
+    mesh30k_platform::files::replace(path, content, Access::Shared)
         .with_context(|| format!("cannot write {}", path.display()))
 }
 

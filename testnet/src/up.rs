@@ -6,8 +6,8 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, anyhow, bail};
-use mesh30k_config::datadir;
-use mesh30k_config::running::{self, AnnouncementGuard, RunningNode, RunningTestnet};
+use mesh30k_home::config::datadir;
+use mesh30k_home::config::running::{self, AnnouncementGuard, RunningNode, RunningTestnet};
 use mesh30k_runtime::clock::{monotonic_us, wall_ms};
 use mesh30k_terminal::{Console, count, grouped};
 

@@ -14,9 +14,9 @@ use std::fs;
 use std::path::Path;
 use std::time::Duration;
 
-use mesh30k_config::datadir::keys_of;
-use mesh30k_config::running::{RunningNode, RunningTestnet};
-use mesh30k_keys::identity::ACCOUNT_KEY_FILE;
+use mesh30k_home::config::datadir::keys_of;
+use mesh30k_home::config::running::{RunningNode, RunningTestnet};
+use mesh30k_home::keys::identity::ACCOUNT_KEY_FILE;
 use mesh30k_testnet::layout::NodeLayout;
 
 use crate::cli::Shell;

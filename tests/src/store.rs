@@ -3,8 +3,8 @@
 use std::fs;
 use std::path::{Path, PathBuf};
 
+use mesh30k_home::store::{DIR, Log, Store, Table};
 use mesh30k_ledger::types::Hash;
-use mesh30k_store::{DIR, Log, Store, Table};
 use serde_json::Value;
 
 /// Returns what the store of a node has now. The node may be running.

@@ -19,7 +19,7 @@ FILE = b"\0"
 DIRECTORY = b"\1"
 EXECUTABLE = b"\2"
 
-# What stays at home, as in cli/src/cmd/task/tree/omissions.rs. A test there compares the lists.
+# What stays at home, as in cli/src/cmd/task/input/tree/omissions.rs. A test there compares the lists.
 SECRETS = """
     .env.* .env-* .env_* *.env .envrc .renviron .netrc .npmrc .pypirc .pgpass .my.cnf .s3cfg .boto .htpasswd .*_history
     .ssh .gnupg .aws .azure .kube .docker/config.json .config/gcloud .config/gh .dvc/config.local huggingface/token

@@ -1,24 +1,12 @@
 //! `mesh30k agent`: attaches programs, language models and people to the mesh as agents.
 
-mod action;
 mod attach;
-mod attempt;
 mod checks;
 mod definition;
-mod gate;
 mod log;
-mod model;
-mod person;
-mod program;
-mod reaper;
-mod resident;
-mod run_dir;
 mod runner;
 mod save;
 mod sdk;
-mod serve;
-mod subscriber;
-mod tools;
 mod trial;
 
 use std::path::PathBuf;
@@ -39,12 +27,14 @@ pub(super) use self::definition::{
     MODEL_SLOTS, TIMEOUT_S, TIMEOUT_S_MAX, default_price, restrict_to_owner, saved_allow_list,
 };
 pub(super) use self::log::print_log;
-pub(super) use self::program::{Program, last_line, stop as stop_program};
 pub(super) use self::runner::REGISTER_TIMEOUT;
 pub(super) use self::save::{local_data_dir, unless_interrupted};
 pub(super) use self::trial::wait_listed;
+use mesh30k_runner::reaper;
+use mesh30k_terminal::{from_now, or_dash};
+
 use crate::member_names::with_names;
-use crate::output::{from_now, or_dash, percent};
+use crate::output::percent;
 use crate::render::Output;
 use crate::session::Session;
 

@@ -12,7 +12,7 @@ use std::time::Duration;
 
 use anyhow::{Context as _, Result, bail, ensure};
 use clap::Args;
-use mesh30k_tasks_core::models::{COUNCIL, virtual_model};
+use mesh30k_models_core::calls::{COUNCIL, virtual_model};
 use mesh30k_terminal::count;
 use mesh30k_types::agent_name::AgentName;
 use serde_json::json;

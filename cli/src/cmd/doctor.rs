@@ -11,7 +11,7 @@ use clap::Args;
 use mesh30k_api::diagnosis::{Diagnosis, Finding, FindingKind as Kind, Severity};
 use mesh30k_api::routes;
 use mesh30k_client::{ApiClient, ClientError};
-use mesh30k_config::datadir::{self, CONFIG_FILE};
+use mesh30k_home::config::datadir::{self, CONFIG_FILE};
 use mesh30k_ledger::types::{Scope, TimeMs};
 use mesh30k_runtime::clock::wall_ms;
 

@@ -22,12 +22,12 @@ use mesh30k_arrival_core::event::{
 use mesh30k_client::events::{self, EventRequest, IfTooSoon, When};
 use mesh30k_client::wallet::Wallet;
 use mesh30k_ledger::types::{AgentClass, SectorId};
-use mesh30k_tasks_core::minimum::Minimum;
+use mesh30k_tasks_core::spec::minimum::Minimum;
+use mesh30k_terminal::sentence;
 
 use self::id::EventPrefix;
 use crate::exit::UsageError;
 use crate::files::read_json;
-use crate::output::sentence;
 use crate::render::Output;
 use crate::session::{OPERATOR_KEY, Session};
 use crate::when::{HOUR_MS, MINUTE_MS, SECOND_MS, Span};

@@ -2,7 +2,7 @@
 
 use anyhow::{Result, bail};
 use clap::Args;
-use mesh30k_config::{NetworkDescription, NetworkFile};
+use mesh30k_home::config::{NetworkDescription, NetworkFile};
 use mesh30k_ledger::genesis::{Founder, Genesis};
 use mesh30k_ledger::tables;
 use mesh30k_ledger::types::{ChainId, MemberName, TimeMs};

@@ -18,14 +18,16 @@ use std::path::Path;
 use anyhow::{Result, bail};
 use clap::Args;
 use mesh30k_api::diagnosis::{FindingKind as Kind, Severity};
-use mesh30k_config::NetworkFile;
+use mesh30k_home::config::NetworkFile;
 use mesh30k_ledger::types::{MemberName, TimeMs};
 use mesh30k_membership::private::InvitationToken;
 use mesh30k_runtime::clock::wall_ms;
 
 pub(crate) use self::launch::Launch;
+use mesh30k_home::config::datadir::NETWORK_FILE;
+use mesh30k_publisher::seat_token::SeatToken;
+
 use self::source::Source;
-use super::network::seat_token::SeatToken;
 use super::node::NodeArgs;
 use super::node::timekeeping::dir_before_restart;
 use crate::claim;
@@ -33,7 +35,7 @@ use crate::damage;
 use crate::diagnosis::checks;
 use crate::exit::UsageError;
 use crate::joined::JoinedNode;
-use crate::node_dir::{NETWORK_FILE, NodeDir};
+use crate::node_dir::NodeDir;
 use crate::output::note;
 use crate::render::Output;
 use crate::session::Session;

@@ -10,9 +10,9 @@ use clap::Subcommand;
 use mesh30k_api::transactions::TransactionRow;
 use mesh30k_ledger::operation::{Operation, Rate, Unlist};
 use mesh30k_ledger::types::Hash;
+use mesh30k_terminal::or_dash;
 
 use crate::cmd::task::pending_payments;
-use crate::output::or_dash;
 use crate::render::Output;
 use crate::session::{NODE_KEY, Session};
 

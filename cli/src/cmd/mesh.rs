@@ -15,8 +15,8 @@ use mesh30k_api::mesh::MeshTree;
 use mesh30k_api::routes;
 use mesh30k_ledger::types::{Scope, SectorId, TimeMs};
 use mesh30k_runtime::clock::wall_ms;
+use mesh30k_terminal::{from_now, or_dash};
 
-use crate::output::{from_now, or_dash};
 use crate::render::Output;
 use crate::session::Session;
 

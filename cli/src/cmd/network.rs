@@ -7,11 +7,8 @@
 pub(crate) mod checkpoint;
 mod founding;
 mod introduction;
-pub(crate) mod mirrors;
-mod page;
+mod page_command;
 mod power;
-pub(crate) mod publisher;
-pub(crate) mod seat_token;
 mod show;
 pub(crate) mod test_network;
 #[cfg(test)]
@@ -21,9 +18,10 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, Result, ensure};
 use clap::{Args, Subcommand};
-use mesh30k_config::{NetworkDescription, NetworkFile, NetworkFileError};
+use mesh30k_home::config::{NetworkDescription, NetworkFile, NetworkFileError};
 use mesh30k_ledger::features::governance::ParameterChange;
 use mesh30k_ledger::types::{ChainId, TimeMs};
+use mesh30k_publisher::proof::operators_proof;
 use mesh30k_runtime::clock::wall_ms;
 
 use self::introduction::{Introduce, Introduction};
@@ -98,7 +96,7 @@ pub(crate) enum Network {
     Renew(Renew),
     /// Generate a static public status page for any web server.
     #[command(after_help = "Example: mesh30k network page --out public --network network.json")]
-    Page(page::Page),
+    Page(page_command::Page),
 }
 
 #[derive(Args)]
@@ -228,7 +226,7 @@ impl Renew {
             network.checkpoint = Some(newest.context(
                 "cannot fetch a new trusted checkpoint (use --no-node to keep the old one)",
             )?);
-            network.operators_proof = Some(Box::new(checkpoint::operators_proof(
+            network.operators_proof = Some(Box::new(operators_proof(
                 &session.client()?,
                 &network.genesis,
             )?));

@@ -25,15 +25,16 @@ use std::sync::Arc;
 use anyhow::{Context as _, Result, bail};
 use clap::{Args, Subcommand};
 use mesh30k_arrival_core::hosted::Emulation;
-use mesh30k_config::{AgentSettings, Config, Layers, NetworkFile, datadir};
 use mesh30k_emulator::{Replay, ReplayEmulator, ReplayedEnvironment};
-use mesh30k_keys::identity::NodeIdentity;
+use mesh30k_home::config::{AgentSettings, Config, Layers, NetworkFile, datadir};
+use mesh30k_home::keys::identity::NodeIdentity;
 use mesh30k_ledger::key_policy::KeyPolicy;
 use mesh30k_ledger::keys::PublicKey;
 use mesh30k_ledger::types::AccountId;
 use mesh30k_node::{Node as RunningNode, Progress, data_format};
 use mesh30k_runtime::output::flush_log;
 use mesh30k_runtime::{priority, telemetry};
+use mesh30k_terminal::sentence;
 use serde::Serialize;
 use serde_json::json;
 
@@ -43,7 +44,7 @@ use crate::damage;
 use crate::exit::UsageError;
 use crate::joined::{JoinedNode, NodePlace};
 use crate::node_dir::NodeDir;
-use crate::output::{note, sentence};
+use crate::output::note;
 use crate::render::{Feed, Output};
 use crate::session::Session;
 use crate::signal::Signals;
@@ -469,7 +470,7 @@ pub(crate) fn run(config: &Config, progress: Progress) -> Result<()> {
     damage::repair(&NodeDir::at(&config.node.data_dir)?)?;
     telemetry::init(&config.log, std::env::var("RUST_LOG").ok().as_deref())?;
     timekeeping::start()?;
-    super::network::publisher::start(config)?;
+    mesh30k_publisher::service::start(config)?;
 
     let emulation = emulation(&config.agents)?;
     let runtime = tokio::runtime::Builder::new_multi_thread()

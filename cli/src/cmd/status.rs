@@ -18,12 +18,12 @@ use mesh30k_api::routes;
 use mesh30k_api::status::HubStatus;
 use mesh30k_api::tuning::Suggestions;
 use mesh30k_client::ApiClient;
-use mesh30k_config::NetworkFile;
+use mesh30k_home::config::NetworkFile;
 use mesh30k_ledger::types::{AccountId, ElectedRole, Hash};
+use mesh30k_publisher::mirrors;
 use mesh30k_terminal::{Line, Tone, count};
 use serde::Serialize;
 
-use super::network::mirrors;
 use crate::diagnosis::reset;
 use crate::render::Output;
 use crate::screen::duties::{self, Duty};

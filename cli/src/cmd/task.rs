@@ -11,40 +11,19 @@
 //!
 //! `forward` and `shell` connect to a running job.
 
-mod after;
-mod archive;
-mod array;
 mod cancel;
-mod collector;
 mod delivery;
-mod destination;
-mod each;
-mod ended_parts;
 mod environment;
 mod escrow;
-mod failures;
 mod files;
 #[cfg(test)]
 mod fixtures;
 mod forward;
-mod group;
-mod hazards;
-mod host_paths;
-mod image;
-mod input;
-mod job_args;
-mod labels;
+pub(super) mod input;
 mod limits;
 mod list;
-mod live;
-mod live_group;
-mod local_time;
 mod logs;
-mod output_dir;
-pub(crate) mod payer;
 pub(crate) mod pending_payments;
-mod progress;
-mod provenance;
 pub(super) mod quantity;
 mod quote;
 pub(crate) mod reconnect;
@@ -53,12 +32,6 @@ pub(crate) mod request;
 pub(crate) mod run;
 mod shell;
 mod show;
-pub(crate) mod source;
-mod stdin;
-mod streams;
-mod table;
-mod template;
-mod tree;
 mod unpack;
 mod via;
 
@@ -69,13 +42,15 @@ use clap::{Args, Subcommand};
 use mesh30k_api::tasks::{MAX_COST_DEFAULT, RetryRequest, TaskState, TaskStatus};
 use mesh30k_client::ApiClient;
 use mesh30k_ledger::types::Uftns;
+use mesh30k_terminal::or_dash;
 
-use self::delivery::Delivery;
+use self::delivery::output_dir::Consent;
+use self::delivery::{Delivery, collector};
 use self::limits::LimitArgs;
 use self::logs::Logs;
-use self::output_dir::Consent;
+use self::request::{image, job_args, payer};
 use self::run::like_program;
-use crate::output::{note, or_dash};
+use crate::output::note;
 use crate::render::{Output, require_text};
 use crate::session::Session;
 

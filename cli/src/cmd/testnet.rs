@@ -11,15 +11,16 @@ use mesh30k_api::status::Status;
 use mesh30k_client::transaction_file::OpenFiles;
 use mesh30k_client::wallet::Wallet;
 use mesh30k_client::{ApiClient, ClientError, in_parallel};
-use mesh30k_config::running::{self, RunningTestnet};
+use mesh30k_home::config::running::{self, RunningTestnet};
 use mesh30k_ledger::parameters::Parameter;
+use mesh30k_terminal::{or_dash, sentence};
 use mesh30k_testnet::layout::{Layout, OPERATOR, USERS};
 use mesh30k_testnet::up::{self, UpOptions};
 use serde::Serialize;
 use serde_json::json;
 
 use super::dashboard::Server;
-use crate::output::{note, or_dash, sentence};
+use crate::output::note;
 use crate::parameter_values::duration;
 use crate::render::Output;
 use crate::when::Span;

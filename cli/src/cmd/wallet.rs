@@ -20,10 +20,10 @@ use mesh30k_ledger::operation::{Operation, Transfer};
 use mesh30k_ledger::parameters::Parameter;
 use mesh30k_ledger::state_fee::ACCOUNT_BYTES;
 use mesh30k_ledger::types::{TxId, Uftns};
+use mesh30k_terminal::or_dash;
 use serde::Serialize;
 
 use crate::exit::UsageError;
-use crate::output::or_dash;
 use crate::render::Output;
 use crate::session::{NODE_KEY, Session};
 

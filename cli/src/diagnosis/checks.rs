@@ -5,16 +5,15 @@ use std::io::ErrorKind;
 use mesh30k_api::diagnosis::{Finding, FindingKind as Kind, Severity};
 use mesh30k_api::freezes::FreezeRow;
 use mesh30k_api::status::{NatKind, Paths, ProtocolRow, Reachability, Status};
-use mesh30k_config::{NetworkFile, NetworkFileError};
-use mesh30k_keys::identity::IdentityError;
+use mesh30k_home::config::{NetworkFile, NetworkFileError};
+use mesh30k_home::keys::identity::IdentityError;
 use mesh30k_ledger::features::upgrades::Outdated;
 use mesh30k_ledger::types::{MemberName, Scope, SpanMs, TimeMs};
 use mesh30k_membership::probe::{Probe, ProbeFailure};
 use mesh30k_runtime::disk::DiskState;
-use mesh30k_terminal::{count, grouped};
+use mesh30k_terminal::{count, grouped, sentence};
 
 use super::facts::{Disk, Facts, Keys, Launched, Port, Process};
-use crate::output::sentence;
 
 /// Clock offset that triggers a warning. Equal to half of the clock probe timeout.
 const CLOCK_WARN_MS: u64 = 2_000;

@@ -7,24 +7,15 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, Result};
 use mesh30k_api::status::Status;
+use mesh30k_client::fetch::proxy_variable;
 use mesh30k_client::{ApiClient, ClientError};
-use mesh30k_config::{Config, datadir};
-use mesh30k_keys::identity::{ACCOUNT_KEY_FILE, are_exposed, read_account_key};
+use mesh30k_home::config::{Config, datadir};
+use mesh30k_home::keys::identity::{ACCOUNT_KEY_FILE, are_exposed, read_account_key};
 use mesh30k_ledger::genesis::Genesis;
 use mesh30k_ledger::key_policy::KeyPolicy;
 use mesh30k_ledger::types::{AccountId, ChainId};
 use mesh30k_membership::probe::{Probe, probe_all, socket_of};
 use mesh30k_runtime::disk::DiskLimits;
-
-/// Proxy environment variables, in the order in which `ureq` reads them.
-const PROXY_VARIABLES: [&str; 6] = [
-    "ALL_PROXY",
-    "all_proxy",
-    "HTTPS_PROXY",
-    "https_proxy",
-    "HTTP_PROXY",
-    "http_proxy",
-];
 
 /// The inputs of all diagnostic checks.
 pub(crate) struct Facts {
@@ -158,7 +149,7 @@ impl Disk {
             .ancestors()
             .find(|dir| dir.exists())
             .unwrap_or(Path::new("."));
-        let reading = mesh30k_chain::disk::read(nearest)
+        let reading = mesh30k_chain::database::disk::read(nearest)
             .with_context(|| format!("checking free space in {}", nearest.display()))?;
 
         let network_type = match mesh30k_platform::mounts::network_file_system(&dir.join("db")) {
@@ -222,12 +213,4 @@ impl Port {
 /// Returns an API client for the node with this configuration.
 pub(crate) fn client(config: &Config) -> ApiClient {
     ApiClient::new(&config.api.listen.to_string())
-}
-
-/// Returns the name of the first proxy environment variable that is set. The value is not returned,
-/// because it may contain a password.
-pub(crate) fn proxy_variable() -> Option<&'static str> {
-    PROXY_VARIABLES
-        .into_iter()
-        .find(|name| std::env::var_os(name).is_some_and(|value| !value.is_empty()))
 }

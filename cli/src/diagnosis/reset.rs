@@ -1,22 +1,16 @@
 //! Detects the reset of a public test network: the URL in the node's network file then serves
 //! another genesis.
 
-use std::time::Duration;
-
-use anyhow::Result;
 use mesh30k_api::diagnosis::{Finding, FindingKind as Kind, Severity};
 use mesh30k_api::status::Status;
-use mesh30k_config::NetworkFile;
-use mesh30k_tasks_core::json::count_values;
+use mesh30k_home::config::NetworkFile;
+use mesh30k_publisher::mirrors::download;
 
 use super::checks::is_connected;
-use crate::fetch::fetch;
 
 /// Age of the last block from which the chain counts as stalled. An idle chain produces three
 /// blocks in this time.
 const STALL_MS: u64 = 15_000;
-/// Timeout for the download. It is short, because `status` waits for it.
-const FETCH_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Returns whether the node has peers and new blocks. Its network then still exists, and needs no
 /// [`check`].
@@ -50,12 +44,4 @@ pub(crate) fn check(known: &NetworkFile) -> Option<Finding> {
             .with_remedy(remedy)
             .with_command(format!("mesh30k join {url}")),
     )
-}
-
-/// Downloads a network file with a short timeout, and without verifying it.
-pub(crate) fn download(url: &str) -> Result<NetworkFile> {
-    let bytes = fetch(url, NetworkFile::BYTES_MAX, FETCH_TIMEOUT)?;
-    // Counting refuses the reserved key, which could overflow the stack of the parser.
-    count_values(&bytes)?;
-    Ok(NetworkFile::parse(&String::from_utf8(bytes)?)?)
 }

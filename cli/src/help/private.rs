@@ -5,7 +5,7 @@
 //! shows them.
 
 use clap::{Arg, Command};
-use mesh30k_config::running;
+use mesh30k_home::config::running;
 
 use super::uses_option;
 use crate::joined::JoinedNode;

@@ -11,10 +11,9 @@ use mesh30k_ledger::features::validators::BYZANTINE_SEATS;
 use mesh30k_ledger::key_policy::KeyPolicy;
 use mesh30k_ledger::keys::PublicKey;
 use mesh30k_ledger::types::{AccountId, TimeMs};
-use mesh30k_terminal::{Line, Tone, count, grouped, percent};
+use mesh30k_terminal::{Line, Tone, count, from_now, grouped, percent};
 
 use super::{command, label};
-use crate::output::from_now;
 
 /// The end of a term is announced this long in advance: 14 days.
 const TERM_NOTICE_MS: u64 = 14 * 24 * 3_600_000;

@@ -9,14 +9,13 @@ use mesh30k_api::status::{DutyRow, DutyState, Reachability};
 use mesh30k_ledger::features::upgrades::PendingUpgrade;
 use mesh30k_ledger::types::{NodeId, TimeMs, Uftns};
 use mesh30k_membership_core::health::Mode;
-use mesh30k_terminal::{Line, Tone, count, grouped, millis, percent};
+use mesh30k_terminal::{Line, Tone, count, from_now, grouped, millis, or_dash, percent};
 
 use super::governance::proposal_sentence;
 use super::node_role::{hub_sentence, usage_sentences};
 use super::pool::{self, PoolAnswer};
 use super::{AgentCounts, label};
 use crate::diagnosis::checks::{paths, pause};
-use crate::output::{from_now, or_dash};
 
 /// Maximum number of entries in each list of the summary (state changes and proposals).
 const NEWEST: usize = 3;

@@ -1,7 +1,7 @@
 //! The passphrase of a backup. Unlike that of a key, it never comes from the local testnet.
 
 use anyhow::Result;
-use mesh30k_keys::keystore::{PASSPHRASE_VARIABLE, Passphrase};
+use mesh30k_home::keys::keystore::{PASSPHRASE_VARIABLE, Passphrase};
 
 use super::{Session, read_hidden};
 

@@ -7,9 +7,9 @@ use std::path::PathBuf;
 use anyhow::{Context as _, Result, ensure};
 use mesh30k_api::tokens::{API_TOKEN_VARIABLE, HOW_TO_GET_ACCESS};
 use mesh30k_client::ApiClient;
-use mesh30k_config::running::data_home;
-use mesh30k_files::Access;
-use mesh30k_tokens::contains_token;
+use mesh30k_home::config::running::data_home;
+use mesh30k_home::tokens::contains_token;
+use mesh30k_platform::files::Access;
 use serde::{Deserialize, Serialize};
 
 use super::{Session, authority, read_hidden};
@@ -61,7 +61,7 @@ impl SavedToken {
         let path = dir.join(FILE);
         let json = serde_json::to_vec(self)?;
         let written = std::fs::create_dir_all(&dir)
-            .and_then(|()| mesh30k_files::replace(&path, &json, Access::Owner));
+            .and_then(|()| mesh30k_platform::files::replace(&path, &json, Access::Owner));
         written.with_context(|| format!("cannot write {}", path.display()))?;
         Ok(path)
     }

@@ -8,12 +8,13 @@ use mesh30k_api::transactions::{DryRunRow, TransactionRow};
 use mesh30k_client::transaction_file::{DraftOptions, OpenFiles, TransactionFile};
 use mesh30k_ledger::operation::Operation;
 use mesh30k_ledger::types::AccountId;
+use mesh30k_terminal::or_dash;
 use serde_json::json;
 
 use super::{FINAL_TIMEOUT, Session, WriteMode};
 use crate::exit::{RefusedError, UsageError};
 use crate::files::{check_new, create};
-use crate::output::{note, or_dash};
+use crate::output::note;
 use crate::render::{Output, emit};
 
 /// How often an operation is simulated while other transactions of its account keep using its

@@ -5,6 +5,7 @@
 //!   terminal.
 //! - [`Line`] is a line of text styled with [`Tone`]s.
 //! - [`Console`] prints headings, paragraphs and progress bars for long-running commands.
+//! - [`UsageError`] marks an error as wrong use of a command, which has its own exit code.
 //! - [`table()`], [`bar`] and [`histogram()`] render data as plain strings.
 //!
 //! Much of the printed text, such as proposal titles, comes from untrusted peers. All printing
@@ -24,6 +25,8 @@ mod output;
 mod stream;
 mod table;
 mod text;
+mod time;
+mod usage;
 
 pub use console::Console;
 pub use filter::Escapes;
@@ -35,7 +38,9 @@ pub use output::{
 };
 pub use stream::ByteStream;
 pub use table::table;
-pub use text::{count, grouped, millis, percent, wrap};
+pub use text::{count, grouped, millis, or_dash, percent, sentence, wrap};
+pub use time::{from_now, hour, utc};
+pub use usage::{UsageError, read_text};
 
 /// Maximum width of wrapped text, in columns.
 pub const COLUMNS: usize = 100;

@@ -46,7 +46,8 @@ pub fn print_part(text: &str) {
 
 /// Prints a message to stderr, on a line of its own, and ignores errors. Continuation lines are
 /// indented, so they cannot be mistaken for separate messages.
-pub fn note(text: &str) {
+pub fn note(text: impl std::fmt::Display) {
+    let text = text.to_string();
     end_line();
     for (number, line) in text.split('\n').enumerate() {
         let indent = if number == 0 || line.starts_with(' ') {

@@ -2,7 +2,7 @@
 
 use std::fs;
 
-use mesh30k_config::datadir::DataDir;
+use mesh30k_home::config::datadir::DataDir;
 use mesh30k_ledger::key_policy::KeyPolicy;
 use mesh30k_ledger::keys::SecretKey;
 use mesh30k_ledger::transaction::SignedTransaction;

@@ -2,13 +2,13 @@
 
 use std::path::{Path, PathBuf};
 
+use mesh30k_agents_core::payload::{self, PayloadError};
+use mesh30k_agents_core::{AllowList, Description, InputSchema, Tool};
 use mesh30k_ledger::types::Skill;
 use mesh30k_ledger::types::{AccountId, AgentId, Hash, NodeId, TimeMs, Uftns};
 use mesh30k_membership_core::agent_state::EnergySource;
-use mesh30k_tasks_core::attached::payload::{self, PayloadError};
-use mesh30k_tasks_core::attached::{AllowList, Description, InputSchema, Tool};
-use mesh30k_tasks_core::checks::{Check, Checks};
-use mesh30k_tasks_core::models::ModelInfo;
+use mesh30k_models_core::calls::ModelInfo;
+use mesh30k_models_core::checks::{Check, Checks};
 use mesh30k_types::agent_name::AgentName;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};

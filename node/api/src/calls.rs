@@ -12,10 +12,10 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::str::FromStr;
 
+use mesh30k_agents_core::payload::{self, PayloadError};
+use mesh30k_agents_core::{LeaseId, Usage};
 use mesh30k_ledger::types::Skill;
 use mesh30k_ledger::types::{AccountId, AddressError, AgentId, Hash, TxId, Uftns};
-use mesh30k_tasks_core::attached::payload::{self, PayloadError};
-use mesh30k_tasks_core::attached::{LeaseId, Usage};
 use mesh30k_types::agent_name::{AgentName, NameError};
 use mesh30k_types::failure::FailureCode;
 use schemars::JsonSchema;

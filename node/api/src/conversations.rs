@@ -7,10 +7,10 @@
 
 use std::fmt;
 
+use mesh30k_agents_core::Usage;
 use mesh30k_ledger::types::{NodeId, TimeMs, Uftns};
-use mesh30k_tasks_core::attached::Usage;
-use mesh30k_tasks_core::caller::Caller;
 use mesh30k_types::agent_name::AgentName;
+use mesh30k_types::caller::Caller;
 use mesh30k_types::failure::FailureCode;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};

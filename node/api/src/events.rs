@@ -4,7 +4,7 @@ mod recipient;
 
 use mesh30k_arrival_core::event::{ClassSet, ConflictReport, Event, EventId, Miss, Stage};
 use mesh30k_ledger::types::{AgentClass, AgentId, Capabilities, NodeId, SectorId};
-use mesh30k_tasks_core::minimum::Minimum;
+use mesh30k_tasks_core::spec::minimum::Minimum;
 use mesh30k_types::agent_name::AgentName;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};

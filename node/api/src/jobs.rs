@@ -3,7 +3,7 @@
 use std::fmt;
 
 use mesh30k_ledger::types::{Hash, NodeId};
-use mesh30k_tasks_core::person::Person;
+use mesh30k_tasks_core::users::person::Person;
 use mesh30k_types::native::Capacity;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};

@@ -78,4 +78,4 @@ pub mod validators;
 pub mod wait;
 pub mod work;
 
-pub use mesh30k_tasks_core::json;
+pub use mesh30k_types::json;

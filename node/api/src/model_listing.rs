@@ -2,7 +2,7 @@
 
 use mesh30k_ledger::features::market::{Item, Listing};
 use mesh30k_ledger::types::{AccountId, Hash, NodeId, TimeMs};
-use mesh30k_tasks_core::models::{ModelKind, is_candidate, is_virtual};
+use mesh30k_models_core::calls::{ModelKind, is_candidate, is_virtual};
 use mesh30k_types::blob::BlobRef;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -193,7 +193,7 @@ pub fn valid_name(name: &str) -> Result<String, InvalidName> {
 mod tests {
     use mesh30k_ledger::features::market::{Content, Impact, ListingTerms, Rating};
     use mesh30k_ledger::types::Uftns;
-    use mesh30k_tasks_core::models::candidate_name;
+    use mesh30k_models_core::calls::candidate_name;
 
     use super::*;
 

@@ -1,10 +1,11 @@
 //! `/v1/model-servers`: the language models that agents serve on the mesh. `/v1/served-models`:
 //! those that this node runs.
 
+pub use mesh30k_agents_core::Endpoint;
+use mesh30k_agents_core::Usage;
 use mesh30k_ledger::types::{AccountId, AgentId, Hash, NodeId, Uftns};
-use mesh30k_tasks_core::attached::Usage;
-pub use mesh30k_tasks_core::models::{
-    Abilities, COUNCIL, Endpoint, Format, Head, ModelInfo, ModelKind, ModelState, agent_name_of,
+pub use mesh30k_models_core::calls::{
+    Abilities, COUNCIL, Format, Head, ModelInfo, ModelKind, ModelState, agent_name_of,
     virtual_model,
 };
 use mesh30k_types::agent_name::AgentName;

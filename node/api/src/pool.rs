@@ -1,8 +1,10 @@
 //! `GET /v1/pool`: the machines of a private mesh, and who uses them.
 
 use mesh30k_ledger::types::NodeId;
-use mesh30k_tasks_core::person::Person;
-pub use mesh30k_tasks_core::pool::{HostCondition, JobCounts, JobLoad, MachineUsage, MeasuredUse};
+pub use mesh30k_tasks_core::host::pool::{
+    HostCondition, JobCounts, JobLoad, MachineUsage, MeasuredUse,
+};
+use mesh30k_tasks_core::users::person::Person;
 use mesh30k_types::native::Capacity;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};

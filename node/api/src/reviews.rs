@@ -1,8 +1,8 @@
 //! `/v1/reviews`: the questions that wait for this node's human agents. Every request requires the
 //! owner token.
 
+use mesh30k_agents_core::{LeaseId, OfferKind};
 use mesh30k_ledger::types::{AccountId, AgentId, TimeMs};
-use mesh30k_tasks_core::attached::{LeaseId, OfferKind};
 use mesh30k_types::agent_name::AgentName;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};

@@ -1,7 +1,7 @@
 //! `GET /v1/mesh/search`: finds attached agents by the words in their names and descriptions.
 
+use mesh30k_agents_core::{Description, InputSchema};
 use mesh30k_ledger::types::Skill;
-use mesh30k_tasks_core::attached::{Description, InputSchema};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 

@@ -35,9 +35,9 @@ use mesh30k_ledger::features::carbon::{Intensity, Location};
 use mesh30k_ledger::features::escrow::Mandate;
 use mesh30k_ledger::types::{Hash, NodeId, TxId, Uftns};
 pub use mesh30k_tasks_core::filter::{NamePattern, TaskFilter};
-pub use mesh30k_tasks_core::group::{GroupStatus, PartStart};
-pub use mesh30k_tasks_core::minimum::Minimum;
-pub use mesh30k_tasks_core::secrets::Secrets;
+pub use mesh30k_tasks_core::spec::group::{GroupStatus, PartStart};
+pub use mesh30k_tasks_core::spec::minimum::Minimum;
+pub use mesh30k_tasks_core::spec::secrets::Secrets;
 pub use mesh30k_tasks_core::spec::{
     AgentQuery, MAX_COST_DEFAULT, NativeProgram, NewLimits, PARTS_MAX, PartSpec, Pool, Prefer,
     Program, TaskOptions, TaskSpec, Verify, WasmProgram, check_name,

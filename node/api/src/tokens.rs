@@ -17,6 +17,8 @@ pub const OWNER_TOKEN_FILE: &str = "owner.token";
 
 /// Environment variable with the token that the CLI sends to the node named by `--api`.
 pub const API_TOKEN_VARIABLE: &str = "MESH30K_API_TOKEN";
+/// The environment variable with the token of `mesh30k node mcp`.
+pub const MCP_TOKEN_VARIABLE: &str = "MESH30K_TOKEN";
 
 /// Tells a user without a suitable token how to get one.
 pub const HOW_TO_GET_ACCESS: &str =

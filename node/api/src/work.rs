@@ -3,10 +3,10 @@
 use std::num::NonZeroU8;
 use std::path::PathBuf;
 
+use mesh30k_agents_core::payload::{self, PayloadError};
+use mesh30k_agents_core::{LeaseId, Offer, Usage};
 use mesh30k_ledger::types::Hash;
-use mesh30k_tasks_core::attached::payload::{self, PayloadError};
-use mesh30k_tasks_core::attached::{LeaseId, Offer, Usage};
-use mesh30k_tasks_core::models::{Abilities, Head, ModelKind, ModelState};
+use mesh30k_models_core::calls::{Abilities, Head, ModelKind, ModelState};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 

@@ -5,11 +5,11 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use futures::future::BoxFuture;
-use mesh30k_config::LedgerSettings;
 use mesh30k_consensus::group::StoreId;
 use mesh30k_consensus::raft::GroupSet;
 use mesh30k_consensus::storage::KvStore;
-use mesh30k_keys::identity::NodeIdentity;
+use mesh30k_home::config::LedgerSettings;
+use mesh30k_home::keys::identity::NodeIdentity;
 use mesh30k_ledger::checkpoint::Checkpoint;
 use mesh30k_ledger::genesis::Genesis;
 use mesh30k_ledger::types::{Hash, NodeId};
@@ -143,7 +143,7 @@ impl BaseServices {
         }
         spawn(
             "block-topic",
-            crate::hub_sync::follow_role(
+            crate::sync::hub_sync::follow_role(
                 control.clone(),
                 roster.hubs().clone(),
                 service.handle.role().changes(),

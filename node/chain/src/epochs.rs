@@ -26,17 +26,19 @@ use mesh30k_runtime::raft::{ProcessGroups, RaftRuntime};
 use mesh30k_runtime::{clock, lanes, supervise};
 use tokio::sync::{Notify, mpsc};
 
-use super::driver::{Ended, ValidatorDriver};
 use super::handle::LedgerHandle;
-use super::hub_sync::HubSync;
-use super::member_recovery::{self, RecoveryOrder};
 use super::observer::{Feed, ObserverDriver};
 use super::peers::Peers;
 use super::reader::FinalBlockTip;
 use super::role::ValidatorSide;
-use super::snapshot_sync::SnapshotSync;
 use super::start::{LedgerStartError, open_sign_log};
-use super::{chain_gap, database, fencing, fork_check, halt, upgrade};
+use super::{database, halt, upgrade};
+use crate::recovery::fencing;
+use crate::recovery::member_recovery::{self, RecoveryOrder};
+use crate::sync::hub_sync::HubSync;
+use crate::sync::snapshot_sync::SnapshotSync;
+use crate::sync::{chain_gap, fork_check};
+use crate::validator::driver::{Ended, ValidatorDriver};
 
 /// Grace period before the Raft group of a finished epoch stops. It lets lagging members receive
 /// the last block.

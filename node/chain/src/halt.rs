@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use arc_swap::ArcSwapOption;
 use mesh30k_consensus::finality::{HaltCause, HaltReport};
-use mesh30k_files::Access;
+use mesh30k_platform::files::Access;
 
 /// Whether the chain is halted on this node. Clones share the same state.
 #[derive(Clone)]
@@ -66,7 +66,8 @@ impl HaltState {
     pub(crate) fn persist(&self, report: &HaltReport) {
         let path = &self.0.path;
         let bytes = serde_json::to_vec_pretty(report).map_err(std::io::Error::from);
-        let written = bytes.and_then(|bytes| mesh30k_files::replace(path, &bytes, Access::Shared));
+        let written =
+            bytes.and_then(|bytes| mesh30k_platform::files::replace(path, &bytes, Access::Shared));
         if let Err(error) = written {
             tracing::error!(path = %path.display(), %error, "cannot write the halt report");
         }

@@ -14,8 +14,8 @@ use crate::health::ChainHealth;
 use crate::reader::LedgerReader;
 use crate::replication::Replication;
 use crate::role::ConsensusRole;
-use crate::submission_queue::SubmissionQueue;
 use crate::transactions::Transactions;
+use crate::transactions::submission_queue::SubmissionQueue;
 use crate::trust::ChainTrust;
 use crate::wallet::NodeWallet;
 

@@ -1,5 +1,7 @@
 //! The chain's status, and the diagnostics that `mesh30k status` and `mesh30k doctor` show.
 
+pub(crate) mod stall_diagnostics;
+
 use std::sync::Arc;
 
 use arc_swap::ArcSwapOption;
@@ -11,11 +13,11 @@ use mesh30k_runtime::clock;
 use mesh30k_runtime::disk::DiskHandle;
 use mesh30k_runtime::telemetry::Metrics;
 
+use self::stall_diagnostics::{Blocker, NO_PROGRESS_MS, Progress};
 use crate::evidence::EvidenceStore;
 use crate::halt::HaltState;
 use crate::reader::{FinalBlockTip, LedgerReader};
 use crate::role::ConsensusRole;
-use crate::stall_diagnostics::{Blocker, NO_PROGRESS_MS, Progress};
 use crate::transactions::Transactions;
 
 /// The current status of the chain on this node.

@@ -2,8 +2,8 @@
 
 use std::sync::Arc;
 
-use mesh30k_keys::host_keys::ActiveHostKey;
-use mesh30k_keys::identity::NodeIdentity;
+use mesh30k_home::keys::host_keys::ActiveHostKey;
+use mesh30k_home::keys::identity::NodeIdentity;
 use mesh30k_ledger::types::NodeId;
 use mesh30k_runtime::supervise::spawn_restarted;
 use tokio_util::sync::CancellationToken;

@@ -35,59 +35,31 @@
 //! - If the state cannot be read or written while blocks are applied, the process exits.
 #![cfg_attr(test, allow(clippy::unwrap_used, clippy::expect_used, clippy::panic))]
 
-mod agreement;
-mod announcer;
 pub mod base_services;
-mod branch_store;
-mod censorship;
-mod chain_gap;
 pub mod database;
-pub mod disk;
-mod driver;
 mod epochs;
 mod evidence;
-pub mod export;
-mod fencing;
-mod fork_check;
 mod halt;
 mod handle;
 mod health;
 mod host_key;
 mod hub_service;
-mod hub_submission;
-mod hub_sync;
 mod kept_members;
-mod manifest_parts;
-pub mod member_recovery;
-mod missed_votes;
 mod observer;
 pub mod offences;
 mod peers;
-mod poll_server;
 mod pruning;
 mod reader;
-mod recent;
 pub mod recovery;
 mod replication;
-mod requests;
 pub mod retry_policy;
 mod role;
-mod set_change_sync;
-mod snapshot_server;
-mod snapshot_sync;
-mod snapshot_trust;
-mod sponsor;
-mod stall_diagnostics;
 mod start;
-pub mod stopped_node;
-mod submission;
-mod submission_queue;
 mod sync;
 mod transactions;
 mod trust;
 mod upgrade;
-mod validator_set_proof;
-mod wait_log;
+mod validator;
 mod wallet;
 mod wire;
 
@@ -96,7 +68,6 @@ pub use mesh30k_chain_core::{
     StoredBlock,
 };
 
-pub use announcer::Announcer;
 pub use evidence::{EvidenceKind, EvidenceRow, EvidenceState, EvidenceStore};
 pub use halt::{HaltState, halt_path, read as halt_report};
 pub use handle::LedgerHandle;
@@ -105,10 +76,11 @@ pub use host_key::follow_host_key;
 pub use hub_service::RosterTopology;
 pub use kept_members::KeptMembers;
 pub use reader::{FinalBlockTip, LedgerReader, StateProofError};
-pub use snapshot_sync::request_snapshot_part;
-pub use snapshot_trust::is_known_operator;
-pub use sponsor::{DIFFICULTY_FACTOR_MAX, Puzzle, Solution};
 pub use start::{LedgerParts, LedgerService, LedgerStartError, account_of, open_sign_log, start};
+pub use sync::announcer::Announcer;
+pub use sync::snapshot_sync::request_snapshot_part;
+pub use sync::snapshot_trust::is_known_operator;
+pub use transactions::sponsor::{DIFFICULTY_FACTOR_MAX, Puzzle, Solution};
 pub use transactions::{SubmitError, Transactions, TxStatus};
 pub use trust::ChainTrust;
 pub use wallet::{Executed, NodeWallet, NonceReservation, VALIDITY_MS, WalletError};

@@ -21,12 +21,12 @@ use mesh30k_runtime::request::call;
 use mesh30k_runtime::{clock, shared_tick, supervise};
 use tokio::sync::mpsc;
 
-use super::driver::Ended;
 use super::handle::LedgerHandle;
-use super::hub_sync::HubSync;
 use super::peers::Peers;
 use super::wire::{Announced, Announcement, BLOCKS_PER_ANSWER, GetBlocks};
-use super::{snapshot_trust, validator_set_proof};
+use crate::sync::hub_sync::HubSync;
+use crate::sync::{snapshot_trust, validator_set_proof};
+use crate::validator::driver::Ended;
 
 /// Capacity of the queue of announcements and fetched blocks. Dropped items are fetched again.
 pub(crate) const FEED_MAX: usize = 256;

@@ -2,6 +2,14 @@
 //!
 //! These functions run on a stopped node. The `mesh30k-chain-core` crate defines the restart
 //! command, who may sign it and why it is safe.
+//!
+//! [`member_recovery`] restarts a private mesh from one node, and `fencing` holds back a node that
+//! has lost its voting history.
+
+pub(crate) mod branch_store;
+pub(crate) mod fencing;
+pub mod member_recovery;
+pub mod stopped_node;
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -12,12 +20,12 @@ use mesh30k_chain_core::{
     ApplyRestartError, RestartRefused, StatementError, apply_restart, check_restart,
     check_statement, make_statement, needs_new_chain, statements_needed,
 };
-use mesh30k_config::Config;
 use mesh30k_consensus::finality::{FinalTip, HaltReport, SignLog};
 use mesh30k_consensus::group::GroupId;
 use mesh30k_consensus::raft::{Durability, LogError, RaftLog};
 use mesh30k_consensus::storage::StoreError;
-use mesh30k_keys::identity::{IdentityError, NodeIdentity};
+use mesh30k_home::config::Config;
+use mesh30k_home::keys::identity::{IdentityError, NodeIdentity};
 use mesh30k_ledger::finality::ValidatorSet;
 use mesh30k_ledger::keys::SecretKey;
 use mesh30k_ledger::query;
@@ -25,7 +33,7 @@ use mesh30k_ledger::state::StateError;
 use mesh30k_ledger::types::{NodeId, TimeMs};
 use mesh30k_runtime::clock;
 
-use crate::stopped_node::{Stopped, StoppedError};
+use self::stopped_node::{Stopped, StoppedError};
 use crate::{halt_path, halt_report, open_sign_log};
 
 /// An error from a recovery step.

@@ -13,7 +13,7 @@ use mesh30k_runtime::raft::RaftRuntime;
 use parking_lot::Mutex;
 use tokio::sync::watch;
 
-use crate::missed_votes::MissedVoteTracker;
+use crate::validator::missed_votes::MissedVoteTracker;
 
 /// The state that exists only on a validator.
 pub(crate) struct ValidatorSide {

@@ -5,11 +5,11 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use mesh30k_chain_core::LedgerStore;
-use mesh30k_config::LedgerSettings;
 use mesh30k_consensus::finality::{FinalTip, SignLog, SignLogError};
 use mesh30k_consensus::raft::GroupError;
 use mesh30k_consensus::storage::{KvStore, StoreError};
-use mesh30k_keys::identity::NodeIdentity;
+use mesh30k_home::config::LedgerSettings;
+use mesh30k_home::keys::identity::NodeIdentity;
 use mesh30k_ledger::checkpoint::{Checkpoint, CheckpointError};
 use mesh30k_ledger::genesis::{Genesis, GenesisError};
 use mesh30k_ledger::keys::SecretKey;
@@ -26,8 +26,6 @@ use mesh30k_runtime::supervise::{spawn_critical, spawn_restarted};
 use mesh30k_runtime::telemetry::Metrics;
 use tokio::sync::mpsc;
 
-use super::announcer::Announcer;
-use super::branch_store::BranchStore;
 use super::epochs::Epochs;
 use super::evidence::submitter;
 use super::handle::{HandleInputs, LedgerHandle};
@@ -35,11 +33,14 @@ use super::kept_members::KeptMembers;
 use super::observer::{AnnouncementSink, FEED_MAX};
 use super::peers::Peers;
 use super::reader::{FinalBlockTip, LedgerReader};
-use super::sponsor::{SponsorQueue, SponsorService};
-use super::submission_queue::{self, SubmissionQueue};
 use super::sync::SyncServer;
 use super::trust::ChainTrust;
-use super::{pruning, submission, upgrade};
+use super::{pruning, upgrade};
+use crate::recovery::branch_store::BranchStore;
+use crate::sync::announcer::Announcer;
+use crate::transactions::sponsor::{SponsorQueue, SponsorService};
+use crate::transactions::submission;
+use crate::transactions::submission_queue::{self, SubmissionQueue};
 
 /// An error from starting the ledger.
 #[derive(Debug, thiserror::Error)]

@@ -1,4 +1,20 @@
 //! Sync server: serves blocks, votes and certified snapshots to peers.
+//!
+//! The submodules have both sides of sync: announcements, long polls through hubs, snapshots, and
+//! the detection of gaps and forks.
+
+pub(crate) mod announcer;
+pub(crate) mod chain_gap;
+pub(crate) mod fork_check;
+pub(crate) mod hub_sync;
+mod manifest_parts;
+mod poll_server;
+mod requests;
+mod set_change_sync;
+mod snapshot_server;
+pub(crate) mod snapshot_sync;
+pub(crate) mod snapshot_trust;
+pub(crate) mod validator_set_proof;
 
 use std::fmt::Display;
 use std::sync::Arc;
@@ -14,14 +30,14 @@ use mesh30k_runtime::inbound::decode;
 use mesh30k_runtime::request::Request;
 use mesh30k_runtime::supervise;
 
-use super::driver::votes_answer;
+use self::poll_server::PollServer;
+use self::snapshot_server::{PendingRequest, SnapshotServer};
 use super::handle::LedgerHandle;
-use super::poll_server::PollServer;
-use super::snapshot_server::{PendingRequest, SnapshotServer};
 use super::wire::{
     ANSWER_BYTES_MAX, BLOCKS_PER_ANSWER, Blocks, GetBlocks, GetBranch, GetCandidate, GetManifest,
     GetManifestFrom, GetSetChanges, GetTip, GetVotes, Pruned, SyncRequest, Votes,
 };
+use crate::validator::driver::votes_answer;
 
 /// Maximum number of read-heavy requests served concurrently. Further requests are queued, up to a
 /// few per peer.

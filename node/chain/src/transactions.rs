@@ -5,8 +5,17 @@
 //! 3. The validators order, execute and certify a block with it (`driver.rs`).
 //! 4. When this node has stored that block, `replication.rs` calls [`Transactions::on_final`].
 //! 5. That removes the transaction from the mempool, and wakes the callers in `waiting.rs`.
+//!
+//! [`submission`] forwards transactions to the validators, and [`sponsor`] pays for the
+//! registration of a joining node.
 
+mod hub_submission;
 mod intake;
+mod recent;
+pub(crate) mod sponsor;
+pub(crate) mod submission;
+pub(crate) mod submission_queue;
+mod wait_log;
 mod waiting;
 
 pub(crate) use intake::Origin;
@@ -23,12 +32,12 @@ use mesh30k_runtime::telemetry::Metrics;
 use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::Notify;
 
+use self::recent::RecentFinals;
+use self::submission::Outbox;
+use self::submission_queue::SubmissionQueue;
 use crate::halt::HaltState;
 use crate::reader::LedgerReader;
-use crate::recent::RecentFinals;
 use crate::role::ConsensusRole;
-use crate::submission::Outbox;
-use crate::submission_queue::SubmissionQueue;
 
 /// The status of a transaction.
 #[derive(Clone, Debug, PartialEq, Eq)]

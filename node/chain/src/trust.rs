@@ -9,9 +9,9 @@ use mesh30k_ledger::finality::Header;
 use mesh30k_ledger::query;
 use mesh30k_ledger::state::StateError;
 
-use crate::branch_store::BranchStore;
+use crate::health::stall_diagnostics::NO_PROGRESS_MS;
 use crate::reader::LedgerReader;
-use crate::stall_diagnostics::NO_PROGRESS_MS;
+use crate::recovery::branch_store::BranchStore;
 
 /// Decides which chain this node may follow, whatever the certificates say. Clones share the same
 /// state.

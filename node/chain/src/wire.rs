@@ -14,7 +14,7 @@ use mesh30k_p2p::DIAL_BACK_TIMEOUT;
 use mesh30k_runtime::request::{DISK_TIME, MEMORY_TIME};
 use mesh30k_runtime::{lanes, requests};
 
-use super::sponsor::Solution;
+use super::Solution;
 
 /// Maximum number of blocks per response.
 pub(crate) const BLOCKS_PER_ANSWER: u64 = 32;

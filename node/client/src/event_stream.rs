@@ -3,7 +3,7 @@
 use std::io::{ErrorKind, Read};
 use std::iter;
 
-use mesh30k_tasks_core::sse::{Event, EventParser, EventTooLarge};
+use mesh30k_models_core::sse::{Event, EventParser, EventTooLarge};
 
 use crate::BODY_BYTES_MAX;
 

@@ -17,7 +17,7 @@ use mesh30k_arrival_core::event::{
 };
 use mesh30k_ledger::keys::PublicKey;
 use mesh30k_ledger::types::{AgentClass, AgentId, Scope, SectorId, SpanMs};
-use mesh30k_tasks_core::minimum::Minimum;
+use mesh30k_tasks_core::spec::minimum::Minimum;
 use mesh30k_types::time::MeshTimeUs;
 
 use crate::clock::wall_us;

@@ -34,9 +34,12 @@ mod conversations;
 mod credentials;
 mod event_stream;
 pub mod events;
+#[cfg(feature = "fetch")]
+pub mod fetch;
 mod live;
 pub mod models;
 pub mod operations;
+pub mod operators;
 mod resolver;
 mod server_user;
 mod shortcuts;
@@ -58,7 +61,7 @@ use std::time::Duration;
 
 use mesh30k_api::problem::{Problem, SERVER};
 use mesh30k_api::routes::{self, EncodeError, Endpoint, Method, Raw, Request, is_carried_via};
-use mesh30k_tasks_core::json::parse_untrusted;
+use mesh30k_types::json::parse_untrusted;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use ureq::config::ConfigBuilder;

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use mesh30k_api::live::LiveMessage;
 use mesh30k_api::routes;
-use mesh30k_tasks_core::sse::Event;
+use mesh30k_models_core::sse::Event;
 
 use super::event_stream::read_events;
 use super::{ApiClient, ClientError};

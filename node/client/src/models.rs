@@ -6,7 +6,7 @@ use mesh30k_api::models::ModelBill;
 use mesh30k_api::problem::Problem;
 use mesh30k_api::routes::{self, Request};
 use mesh30k_api::sources::{PROGRESS_EVENT, REPLY_EVENT, Source, Sources, TEXT_EVENT, TextPiece};
-use mesh30k_tasks_core::models::{Completion, Payload, ToolCall};
+use mesh30k_models_core::calls::{Completion, Payload, ToolCall};
 use mesh30k_types::failure::FailureCode;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;

@@ -14,8 +14,8 @@ use std::path::PathBuf;
 
 use mesh30k_api::routes;
 use mesh30k_api::tasks::{Bill, TaskFilter, TaskSpec, TaskStatus};
-use mesh30k_files::{Access, if_present};
 use mesh30k_ledger::types::{Hash, NodeId, TimeMs};
+use mesh30k_platform::files::{Access, if_present};
 use mesh30k_types::native::Outputs;
 use serde::{Deserialize, Serialize};
 
@@ -82,7 +82,7 @@ impl Via {
             .mode(0o700)
             .create(&self.dir)
             .map_err(file_error(&self.dir))?;
-        mesh30k_files::replace(&path, &json, Access::Owner).map_err(file_error(&path))
+        mesh30k_platform::files::replace(&path, &json, Access::Owner).map_err(file_error(&path))
     }
 }
 

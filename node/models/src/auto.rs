@@ -6,10 +6,11 @@
 
 use std::collections::BTreeSet;
 
+use mesh30k_agents_core::Endpoint;
 use mesh30k_api::models::ModelRow;
 use mesh30k_ledger::types::Hash;
-use mesh30k_tasks_core::models::{
-    AUTO, Endpoint, RequestNeeds, agent_name_of, check_request_size, is_virtual,
+use mesh30k_models_core::calls::{
+    AUTO, RequestNeeds, agent_name_of, check_request_size, is_virtual,
 };
 use mesh30k_types::agent_name::AgentName;
 use mesh30k_types::failure::{Failure, FailureCode};

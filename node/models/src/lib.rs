@@ -33,6 +33,6 @@ pub mod serving;
 pub mod upstream;
 
 pub use council::{CallLoad, ask_for_marked_answer};
-pub use mesh30k_tasks_core::models::{Choice, Completion, ToolCall};
-pub use mesh30k_tasks_core::sse::Event;
+pub use mesh30k_models_core::calls::{Choice, Completion, ToolCall};
+pub use mesh30k_models_core::sse::Event;
 pub use openai::{Dropped, Gateway, OpenAiError, Reply, Request, RequestBody, Summary};

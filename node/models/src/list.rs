@@ -13,8 +13,8 @@ use mesh30k_api::model_list::{ModelAdvice, ModelEntry, ModelList, ScoreSummary};
 use mesh30k_api::models::ModelRow;
 use mesh30k_api::scores::{Score, ScoreRow};
 use mesh30k_ledger::types::{AccountId, AgentId, MemberName, NodeId};
+use mesh30k_models_core::calls::{RequestNeeds, is_virtual};
 use mesh30k_models_core::score::DECISIVE_QUESTIONS_MIN;
-use mesh30k_tasks_core::models::{RequestNeeds, is_virtual};
 
 use crate::Gateway;
 use crate::files::ModelListing;

@@ -12,8 +12,8 @@ use axum::http::StatusCode;
 use mesh30k_api::models::{ModelKind, ModelRow};
 use mesh30k_api::scores::{Score, ScoreRow};
 use mesh30k_ledger::types::AccountId;
+use mesh30k_models_core::calls::{AUTO, Fit, RequestNeeds, agent_name_of, virtual_model};
 use mesh30k_models_core::score::{Measurement, rank};
-use mesh30k_tasks_core::models::{AUTO, Fit, RequestNeeds, agent_name_of, virtual_model};
 use mesh30k_types::agent_name::AgentName;
 
 use crate::OpenAiError;

@@ -6,8 +6,8 @@ use std::fs::File;
 use std::io::{self, Read};
 use std::path::{Path, PathBuf};
 
-pub(crate) use mesh30k_files::confined::Entry;
-use mesh30k_files::confined::{ConfinedDir, ConfinedError, Rules, is_hidden};
+pub(crate) use mesh30k_platform::files::confined::Entry;
+use mesh30k_platform::files::confined::{ConfinedDir, ConfinedError, Rules, is_hidden};
 use mesh30k_types::blob::check_path;
 use mesh30k_types::failure::Failure;
 

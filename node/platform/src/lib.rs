@@ -1,4 +1,4 @@
-//! Platform layer: the code that differs between Unix systems.
+//! Platform layer: safe access to files, and the code that differs between Unix systems.
 //!
 //! Every function exists on every system, so callers need no `cfg`. Where a system lacks a feature,
 //! the function fails with [`io::ErrorKind::Unsupported`] and names the feature. It never pretends
@@ -7,6 +7,7 @@
 //!
 //! | module | provides |
 //! |---|---|
+//! | [`files`] | atomic writes, spare copies, journals, and confinement of untrusted paths |
 //! | [`control`] | settings of processes and threads, such as those of `prctl` |
 //! | [`descriptors`] | passing open files to another process |
 //! | [`launch`] | starting a prepared program at an instant |
@@ -24,6 +25,7 @@
 pub mod control;
 pub mod descriptors;
 pub mod disk;
+pub mod files;
 pub mod hardware;
 pub mod identity;
 pub mod launch;

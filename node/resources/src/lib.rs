@@ -9,8 +9,10 @@
 //!            the owner's limits, from the configuration
 //! ```
 //!
-//! [`Monitor`] is the only public type. It reads the sensors when its caller asks, and owns no
-//! thread or timer.
+//! [`Monitor`] reads the sensors when its caller asks, and owns no thread or timer.
+//!
+//! [`grid`] polls the feeds that describe the machine's surroundings: the carbon intensity of its
+//! power grid, and disaster alerts.
 //!
 //! # Invariants
 //! - The offer never exceeds the owner's limits.
@@ -23,6 +25,7 @@
 #![cfg_attr(test, allow(clippy::unwrap_used, clippy::expect_used, clippy::panic))]
 
 mod allocation;
+pub mod grid;
 mod monitor;
 mod policy;
 mod sensors;

@@ -1,7 +1,7 @@
 //! Connects the sensors, the owner's limits and the policy.
 
 use mesh30k_api::resources::{OwnerLimits, Readings, Resources};
-use mesh30k_config::{Config, ResourceSettings};
+use mesh30k_home::config::{Config, ResourceSettings};
 use mesh30k_ledger::types::TimeMs;
 use parking_lot::Mutex;
 

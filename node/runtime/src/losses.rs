@@ -6,7 +6,7 @@
 use std::path::Path;
 use std::{fs, io};
 
-use mesh30k_files::{Access, if_present};
+use mesh30k_platform::files::{Access, if_present};
 
 /// The name of the list, in the data directory.
 pub const FILE: &str = "losses.txt";
@@ -19,7 +19,7 @@ pub fn record(dir: &Path, loss: &str) {
     let written = read(&path).and_then(|mut lines| {
         lines.insert(0, loss.replace('\n', " "));
         lines.truncate(LINES_MAX);
-        mesh30k_files::replace(
+        mesh30k_platform::files::replace(
             &path,
             format!("{}\n", lines.join("\n")).as_bytes(),
             Access::Owner,

@@ -5,7 +5,7 @@ use std::io;
 use std::path::{Path, PathBuf};
 
 use mesh30k_consensus::storage::blocking::wait_for_disk;
-use mesh30k_files::Access;
+use mesh30k_platform::files::Access;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
@@ -76,7 +76,7 @@ pub fn save(path: &Path, value: &impl Serialize) -> Result<(), FileError> {
 pub fn replace(path: &Path, bytes: &[u8]) -> Result<(), FileError> {
     let written = wait_for_disk(|| {
         fs::create_dir_all(path.parent().unwrap_or(path))?;
-        mesh30k_files::replace(path, bytes, Access::Owner)
+        mesh30k_platform::files::replace(path, bytes, Access::Owner)
     });
     written.map_err(|source| FileError::unwritten(path, source))
 }

@@ -1,7 +1,17 @@
 //! Routes to attach, test, inspect and detach agents. They require the owner token.
+//!
+//! Callers find agents through [`search`], and use them through [`calls`]. Programs get their work
+//! through [`work`], and people through [`reviews`].
+
+pub(crate) mod calls;
+mod reviews;
+pub(crate) mod search;
+pub(crate) mod work;
 
 use axum::Json;
 use axum::extract::State;
+use mesh30k_agents::{AttachError, Origin};
+use mesh30k_agents_core::{Offer, OfferKind, Tool, Usage};
 use mesh30k_api::agents::{
     AttachAnswer, AttachedRow, CheckpointRow, ContextParams, ContextRow, Declaration, GroupAnswer,
     GroupDeclaration, LogRow, SavedRow, TrialAnswer, TrialParams, TrialRequest,
@@ -10,15 +20,13 @@ use mesh30k_api::earnings::AgentEarnings;
 use mesh30k_api::routes;
 use mesh30k_api::work::Accepted;
 use mesh30k_ledger::types::{AgentId, Hash, Skill, Uftns};
-use mesh30k_tasks::attached::{AttachError, Origin};
-use mesh30k_tasks_core::attached::{Offer, OfferKind, Tool, Usage};
 use mesh30k_tasks_core::order::call_price;
 use mesh30k_types::agent_name::AgentName;
 
-use super::extract::{Body, Params, Segment};
-use super::problem::{ApiError, sentence};
 use super::routes::Routes;
 use super::state::ApiState;
+use crate::http::extract::{Body, Params, Segment};
+use crate::http::problem::{ApiError, sentence};
 
 type Answer<T> = Result<Json<T>, ApiError>;
 
@@ -37,7 +45,7 @@ pub(super) fn routes() -> Routes {
         .route(routes::SAVED_AGENTS, saved)
         .route(routes::CHECKPOINTS, checkpoints)
         .route(routes::CONTEXTS, contexts)
-        .merge(super::reviews::routes())
+        .merge(reviews::routes())
 }
 
 async fn attach(

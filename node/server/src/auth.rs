@@ -1,6 +1,12 @@
 //! Authorisation: one middleware enforces the table in [`mesh30k_api::permissions`].
 //!
 //! It identifies the caller once, and hands the result to the handler; see `bearer`.
+//!
+//! [`guard`] checks the host and origin of a request first, and [`tokens`] has the routes that
+//! issue tokens.
+
+pub(crate) mod guard;
+pub(crate) mod tokens;
 
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
@@ -14,20 +20,20 @@ use futures::future::BoxFuture;
 use futures::{FutureExt as _, TryStreamExt as _, stream};
 use mesh30k_api::permissions::{Permission, Scope};
 use mesh30k_api::tokens::HOW_TO_GET_ACCESS;
+use mesh30k_home::tokens::Tokens;
 use mesh30k_ledger::types::Hash;
 use mesh30k_runtime::access::ROUTE_CLASSES;
 use mesh30k_runtime::budget::BudgetPermit;
-use mesh30k_tasks_core::caller::Caller;
-use mesh30k_tokens::Tokens;
+use mesh30k_types::caller::Caller;
 
-use super::bearer::{AGENT, Credential, Identity, OWNER, SPENDER, Scheme, token};
-use super::connections::Connection;
-use super::hosts::{AllowedHosts, is_remote};
 use super::live::VIEWERS_MAX;
-use super::problem::ApiError;
-use super::shares::{FromDisk, Pool, Share, Shares};
 use super::state::Member;
 use super::tasks::DOWNLOADS_MAX;
+use crate::http::bearer::{AGENT, Credential, Identity, OWNER, SPENDER, Scheme, token};
+use crate::http::connections::Connection;
+use crate::http::hosts::{AllowedHosts, is_remote};
+use crate::http::problem::ApiError;
+use crate::http::shares::{FromDisk, Pool, Share, Shares};
 
 /// How often an open stream checks that its token is still valid. Polling also notices an expiry.
 const RECHECK_INTERVAL: Duration = Duration::from_secs(1);

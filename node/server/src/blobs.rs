@@ -22,15 +22,15 @@ use mesh30k_api::routes;
 use mesh30k_blobs::{BlobError, BlobInfo, Blobs, ForeignUsage, Lease, PinSettings};
 use mesh30k_ledger::types::Hash;
 use mesh30k_tasks::UploadError;
-use mesh30k_tasks_core::caller::{Caller, Payer};
 use mesh30k_types::blob::BlobRef;
+use mesh30k_types::caller::{Caller, Payer};
 
-use super::extract::{Body, Params, Segment};
 use super::ledger::blocking;
-use super::problem::ApiError;
 use super::routes::{Answers, Routes};
-use super::shares::FromDisk;
 use super::state::ApiState;
+use crate::http::extract::{Body, Params, Segment};
+use crate::http::problem::ApiError;
+use crate::http::shares::FromDisk;
 
 const OCTET_STREAM: &str = "application/octet-stream";
 /// Maximum number of unpinned blobs in a list.

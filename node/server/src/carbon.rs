@@ -19,10 +19,10 @@ use mesh30k_ledger::state::{StateError, StateRead};
 use mesh30k_ledger::types::{AccountId, Height, Purpose, Region};
 
 pub(super) use self::summary::{SummaryCache, summary};
-use super::extract::{Params, Segment};
 use super::ledger::blocking;
-use super::problem::ApiError;
 use super::state::ApiState;
+use crate::http::extract::{Params, Segment};
+use crate::http::problem::ApiError;
 
 /// Maximum number of accounts in the credits list.
 const CREDIT_ROWS: usize = 1_000;

@@ -17,12 +17,12 @@ use mesh30k_ledger::codec::decode;
 use mesh30k_ledger::key_policy::KeyPolicy;
 use mesh30k_ledger::types::{AgentId, Capabilities};
 use mesh30k_membership::mesh::Events;
-use mesh30k_tasks_core::caller::Caller;
+use mesh30k_types::caller::Caller;
 
-use super::extract::{Body, Params, Segment, unhex};
-use super::problem::{ApiError, sentence};
 use super::routes::AcceptedResponse;
 use super::state::ApiState;
+use crate::http::extract::{Body, Params, Segment, unhex};
+use crate::http::problem::{ApiError, sentence};
 
 /// Size limit for decoding a signed event, including its payload and agent list. The limit is
 /// deliberately generous. An oversized field then fails its own validation, which gives a more

@@ -22,10 +22,10 @@ use mesh30k_runtime::roster::RosterNode;
 
 pub(super) use self::proposals::{detail, unsettled};
 pub(super) use self::ranking::RankingCache;
-use super::problem::ApiError;
 use super::routes::Routes;
-use super::safety;
 use super::state::ApiState;
+use crate::http::problem::ApiError;
+use crate::ledger::safety;
 
 pub(super) fn routes() -> Routes {
     Routes::new()

@@ -1,4 +1,18 @@
 //! Ledger routes: transactions, accounts, receipts and blocks.
+//!
+//! The submodules have the routes for the ledger's smaller features, such as stakes, rewards,
+//! freezes and proofs.
+
+pub(crate) mod dry_run;
+pub(crate) mod earnings;
+pub(crate) mod feeds;
+pub(crate) mod proofs;
+pub(crate) mod reserve;
+pub(crate) mod rewards;
+mod rows;
+pub(crate) mod safety;
+pub(crate) mod signer;
+pub(crate) mod stakes;
 
 use axum::Json;
 use axum::extract::State;
@@ -23,12 +37,12 @@ use mesh30k_ledger::types::{AccountId, Hash, Height, TxId, Uftns};
 use mesh30k_membership::mesh::FreezeError;
 use mesh30k_tasks::gate;
 
-use super::extract::{Body, Params, Segment, unhex};
-use super::problem::{ApiError, sentence};
+use self::rows::{history_row, transaction_row};
 use super::routes::Submitted;
-use super::rows::{history_row, transaction_row};
-use super::shares::Share;
 use super::state::{ApiState, Member};
+use crate::http::extract::{Body, Params, Segment, unhex};
+use crate::http::problem::{ApiError, sentence};
+use crate::http::shares::Share;
 
 /// Default number of history rows.
 const HISTORY_ROWS: usize = 20;

@@ -1,4 +1,15 @@
 //! Mesh routes: the tree, the agent list and registry queries.
+//!
+//! The submodules have the routes for the mesh's members, health, reports, conflicts and repairs.
+
+pub(crate) mod conflicts;
+pub(crate) mod harness;
+pub(crate) mod heal;
+pub(crate) mod health;
+pub(crate) mod members;
+pub(crate) mod report;
+pub(crate) mod tuning;
+pub(crate) mod versions;
 
 use axum::Json;
 use axum::extract::State;
@@ -10,10 +21,10 @@ use mesh30k_membership::mesh::{AgentFilter, StatisticsBy};
 use mesh30k_membership_core::agent_state::AgentState;
 use mesh30k_membership_core::registry::{Capabilities, Query, Record, Resolution, SortKey};
 
-use super::extract::Params;
-use super::problem::ApiError;
-use super::safety::in_force;
 use super::state::ApiState;
+use crate::http::extract::Params;
+use crate::http::problem::ApiError;
+use crate::ledger::safety::in_force;
 
 /// Default number of agents listed.
 const AGENT_ROWS: usize = 100;

@@ -14,11 +14,11 @@ use serde_json::{Map, Value, json};
 use tokio::sync::OnceCell;
 
 use super::auth;
-use super::bearer::SCHEMES;
 use super::ledger::blocking;
-use super::problem::{self, ApiError, PROBLEM_JSON};
 use super::routes::{Answers, Described, event_stream};
 use super::server::routes;
+use crate::http::bearer::SCHEMES;
+use crate::http::problem::{self, ApiError, PROBLEM_JSON};
 
 const ABOUT: &str = "The local HTTP API of a mesh30k node. Amounts are integers in uFTNS \
     (millionths of an FTNS), and field names end with their unit. Integers have up to 64 bits. \

@@ -1,5 +1,7 @@
 //! Plan routes, as described in [`mesh30k_plans_core::api`].
 
+pub(crate) mod runs;
+
 use axum::Extension;
 use axum::Json;
 use axum::extract::State;
@@ -10,12 +12,12 @@ use mesh30k_plans_core::api::{
 };
 use mesh30k_plans_core::catalog::Catalog;
 use mesh30k_tasks::gate;
-use mesh30k_tasks_core::caller::Caller;
+use mesh30k_types::caller::Caller;
 
-use super::extract::{Body, Segment};
-use super::problem::ApiError;
 use super::routes::Routes;
 use super::state::ApiState;
+use crate::http::extract::{Body, Segment};
+use crate::http::problem::ApiError;
 
 type Answer<T> = Result<Json<T>, ApiError>;
 

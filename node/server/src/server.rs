@@ -13,18 +13,19 @@ use mesh30k_api::routes;
 use tokio_util::sync::CancellationToken;
 
 use super::auth::{Auth, authorize, authorize_tool};
-use super::connections::{self, Limits};
-use super::cors::cors;
-use super::guard::{Guard, guard};
-use super::hosts::AllowedHosts;
-use super::problem::{ApiError, log_refusals};
 use super::routes::Routes;
-use super::shares::Shares;
 use super::state::ApiState;
-use super::{
-    agents, calls, carbon, dashboard, dry_run, events, feeds, gov, harness, health, ledger, live,
-    market, mesh, proofs, reserve, rewards, signer, stakes, status, tasks, tokens, work,
-};
+use super::{agents, carbon, dashboard, events, gov, ledger, live, market, mesh, status, tasks};
+use crate::agents::{calls, work};
+use crate::auth::guard::{Guard, guard};
+use crate::auth::tokens;
+use crate::http::connections::{self, Limits};
+use crate::http::cors::cors;
+use crate::http::hosts::AllowedHosts;
+use crate::http::problem::{ApiError, log_refusals};
+use crate::http::shares::Shares;
+use crate::ledger::{dry_run, feeds, proofs, reserve, rewards, signer, stakes};
+use crate::mesh::{harness, health};
 
 /// Maximum size of a request body.
 pub(super) const BODY_BYTES_MAX: usize = mesh30k_runtime::access::HTTP_BODY_BYTES_MAX;
@@ -34,8 +35,8 @@ pub(super) const BODY_BYTES_MAX: usize = mesh30k_runtime::access::HTTP_BODY_BYTE
 #[error("cannot serve the API on the configured address")]
 pub struct ServeError(#[from] io::Error);
 
-/// Serves the API on `listener` until `shutdown` is cancelled. `mesh30k_config::bind` ensures that
-/// the address is a loopback address.
+/// Serves the API on `listener` until `shutdown` is cancelled. `mesh30k_home::config::bind` ensures
+/// that the address is a loopback address.
 pub async fn serve(
     listener: &TcpListener,
     state: ApiState,
@@ -68,8 +69,8 @@ pub async fn serve(
     );
 
     // Other members and jobs reach the same routes through tunnels.
-    let members = super::via::serve(state.clone(), app.clone(), shutdown.clone());
-    let jobs = super::job_gateway::serve(state, app.clone(), shutdown.clone());
+    let members = crate::tasks::via::serve(state.clone(), app.clone(), shutdown.clone());
+    let jobs = crate::models::job_gateway::serve(state, app.clone(), shutdown.clone());
     tokio::join!(
         members,
         jobs,
@@ -83,42 +84,42 @@ pub(super) fn routes() -> Routes {
         .merge(super::why::routes())
         .merge(attached_routes())
         .merge(super::blobs::routes())
-        .merge(super::environments::routes())
-        .merge(super::conflicts::routes())
-        .merge(super::conversations::routes())
+        .merge(crate::tasks::environments::routes())
+        .merge(crate::mesh::conflicts::routes())
+        .merge(crate::models::conversations::routes())
         .merge(event_routes())
         .merge(gov::routes())
         .merge(health::routes())
         .merge(ledger_routes())
-        .merge(super::heal::routes())
-        .merge(super::jobs::routes())
-        .merge(super::data_sets::routes())
+        .merge(crate::mesh::heal::routes())
+        .merge(crate::tasks::jobs::routes())
+        .merge(crate::tasks::data_sets::routes())
         .merge(market_routes())
         .merge(super::plans::routes())
-        .merge(super::runs::routes())
-        .merge(super::report::routes())
-        .merge(super::tuning::routes())
+        .merge(crate::plans::runs::routes())
+        .merge(crate::mesh::report::routes())
+        .merge(crate::mesh::tuning::routes())
         .merge(tasks::routes())
-        .merge(super::via::routes())
+        .merge(crate::tasks::via::routes())
         .merge(signer::routes())
-        .merge(super::openai::routes())
+        .merge(crate::models::openai::routes())
         .route(routes::OPENAPI, super::openapi::serve)
-        .route(routes::PROBLEM, super::problem::explain)
+        .route(routes::PROBLEM, crate::http::problem::explain)
         .route(routes::LIVENESS, status::health)
         .route(routes::READINESS, status::ready)
         .route(routes::METRICS, status::metrics)
         .route(routes::STATUS, status::status)
-        .route(routes::TRENDS, super::sampler::trends)
+        .route(routes::TRENDS, crate::status::sampler::trends)
         .route(routes::LIVE, live::live)
         .route(routes::LIVE_STATE, live::once)
         .route(routes::EARNINGS, live::earnings)
-        .route(routes::MEMBERS, super::members::list)
-        .route(routes::POOL, super::members::pool)
+        .route(routes::MEMBERS, crate::mesh::members::list)
+        .route(routes::POOL, crate::mesh::members::pool)
         .route(routes::MESH_TREE, mesh::tree)
         .route(routes::MESH_LAYOUT, mesh::layout)
         .route(routes::MESH_AGENTS, mesh::agents)
         .route(routes::FIND_AGENTS, mesh::find)
-        .route(routes::SEARCH_AGENTS, super::search::agents)
+        .route(routes::SEARCH_AGENTS, crate::agents::search::agents)
         .route(routes::MESH_STATISTICS, mesh::statistics)
         .route(routes::MESH_HISTORY, mesh::history)
         .route(routes::HARNESS_RELEASES, harness::releases)
@@ -169,10 +170,10 @@ fn attached_routes() -> Routes {
         .merge(tokens::routes())
         .merge(work::routes())
         .merge(calls::routes())
-        .merge(super::ask::routes())
-        .merge(super::model_list::routes())
-        .merge(super::scores::routes())
-        .merge(super::served_models::routes())
+        .merge(crate::models::ask::routes())
+        .merge(crate::models::model_list::routes())
+        .merge(crate::models::scores::routes())
+        .merge(crate::models::served_models::routes())
 }
 
 fn event_routes() -> Routes {
@@ -214,14 +215,14 @@ fn protected(routes: Router, hosts: AllowedHosts) -> Router {
 /// for the gateway's clients.
 pub(super) fn guarded(routes: Router, hosts: AllowedHosts) -> Router {
     routes
-        .layer(middleware::from_fn(super::openai::accept_api_key))
+        .layer(middleware::from_fn(crate::models::openai::accept_api_key))
         .layer(DefaultBodyLimit::max(BODY_BYTES_MAX))
         .layer(middleware::from_fn_with_state(
             Guard::new(hosts.clone()),
             guard,
         ))
         .layer(middleware::from_fn(log_refusals))
-        .layer(middleware::from_fn(super::openai::convert_errors))
+        .layer(middleware::from_fn(crate::models::openai::convert_errors))
         .layer(middleware::from_fn_with_state(Arc::new(hosts), cors))
         .layer(middleware::map_response(|response: Response| {
             std::future::ready(with_version(response))
@@ -252,8 +253,8 @@ async fn no_such_method(method: Method, uri: Uri) -> ApiError {
 
 #[cfg(test)]
 mod tests {
-    use super::super::extract::{Body, Params, Segment};
     use super::*;
+    use crate::http::extract::{Body, Params, Segment};
     use axum::routing::{get, post};
     use mesh30k_api::problem::Problem;
     use mesh30k_api::transactions::HexBody;

@@ -15,12 +15,12 @@ use mesh30k_runtime::supervise;
 use parking_lot::Mutex;
 use tokio_util::sync::CancellationToken;
 
-use super::connections::{self, Limits};
 use super::dashboard;
-use super::hosts::AllowedHosts;
-use super::problem::{ApiError, PROBLEM_JSON, explain};
 use super::server::guarded;
 use super::status;
+use crate::http::connections::{self, Limits};
+use crate::http::hosts::AllowedHosts;
+use crate::http::problem::{ApiError, PROBLEM_JSON, explain};
 
 /// Handle to the placeholder server and its progress message. Clones share the same state.
 #[derive(Clone)]

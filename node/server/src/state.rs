@@ -4,10 +4,11 @@ use std::net::SocketAddr;
 use std::sync::{Arc, OnceLock};
 
 use arc_swap::ArcSwapOption;
+use mesh30k_agents::{AttachService, Attached, SavedAgents};
 use mesh30k_arrival::{ArrivalHandle, Harness};
 use mesh30k_blobs::Blobs;
 use mesh30k_chain::LedgerHandle;
-use mesh30k_grid::GridHandle;
+use mesh30k_home::tokens::Tokens;
 use mesh30k_ledger::keys::SecretKey;
 use mesh30k_ledger::types::{AccountId, NodeId, TimeMs};
 use mesh30k_membership::duties::DutyHandle;
@@ -21,19 +22,18 @@ use mesh30k_p2p::Control;
 use mesh30k_plans::Plans;
 use mesh30k_repair::conflicts::ConflictHandle;
 use mesh30k_repair::heal::Healer;
+use mesh30k_resources::grid::GridHandle;
 use mesh30k_runtime::telemetry::Metrics;
 use mesh30k_tasks::TaskHandle;
-use mesh30k_tasks::attached::{AttachService, Attached, SavedAgents};
-use mesh30k_tokens::Tokens;
 use parking_lot::{Mutex, MutexGuard};
 
 use super::carbon::SummaryCache;
 use super::gov::RankingCache;
-use super::hosts::AllowedHosts;
 use super::live::LiveHub;
-use super::problem::ApiError;
-use super::trends::TrendStore;
-use super::usage::UsageWindow;
+use crate::http::hosts::AllowedHosts;
+use crate::http::problem::ApiError;
+use crate::status::trends::TrendStore;
+use crate::status::usage::UsageWindow;
 
 /// The node's mesh components. They start only after the node is registered on the ledger.
 #[derive(Clone)]

@@ -1,4 +1,15 @@
 //! Routes for liveness, readiness, metrics and status.
+//!
+//! The submodules gather the parts of the status, check readiness and record trends.
+
+pub(crate) mod hub_status;
+mod offenders;
+mod one_party;
+mod readiness;
+pub(crate) mod sampler;
+mod slowness;
+pub(crate) mod trends;
+pub(crate) mod usage;
 
 use std::iter;
 
@@ -19,12 +30,12 @@ use mesh30k_runtime::disk::DiskReading;
 use mesh30k_runtime::hubs::Role;
 use mesh30k_runtime::telemetry::CONTENT_TYPE;
 
+use self::offenders::offenders;
+use self::one_party::sole_powers;
 use super::alerts::{ReportedProblem, alerts};
-use super::offenders::offenders;
-use super::one_party::sole_powers;
-use super::problem::ApiError;
-use super::safety::in_force;
 use super::state::ApiState;
+use crate::http::problem::ApiError;
+use crate::ledger::safety::in_force;
 
 /// Liveness probe. Always succeeds.
 pub(super) async fn health() -> &'static str {
@@ -42,7 +53,7 @@ pub(super) async fn ready(State(state): State<ApiState>) -> Result<String, ApiEr
             Err(_) => ApiError::starting(detail),
         });
     }
-    let warnings = warning_sentences(super::slowness::disk(&state), &state.warnings())
+    let warnings = warning_sentences(slowness::disk(&state), &state.warnings())
         .into_iter()
         .map(|warning| format!("warning: {warning}\n"));
     Ok(iter::once("ready\n".to_owned()).chain(warnings).collect())
@@ -92,7 +103,7 @@ pub(super) fn current_status(state: &ApiState) -> Status {
         },
     ) = ledger.disk().seen();
     let alert_inputs = state.alert_inputs();
-    let members = super::members::rows(state).unwrap_or_default();
+    let members = crate::mesh::members::rows(state).unwrap_or_default();
     let usage = state.usage().monthly();
 
     let status = Status {
@@ -122,7 +133,7 @@ pub(super) fn current_status(state: &ApiState) -> Status {
         usage,
         retention_ms: ledger.reader().store().retention_ms(),
         peers: control.peers().len(),
-        peer_versions: super::versions::rows(state),
+        peer_versions: crate::mesh::versions::rows(state),
         reachability: reachability(state),
         addresses: addresses(state),
         nat: state.finding().and_then(|finding| finding.nat),
@@ -144,7 +155,7 @@ pub(super) fn current_status(state: &ApiState) -> Status {
         },
         mempool: chain.pool,
         hosted_agents: node.map_or(0, |node| ledger.reader().roster().hosted_by(node).count()),
-        health: super::health::brief(state),
+        health: crate::mesh::health::brief(state),
         conflicts: state
             .member()
             .map(|member| member.conflicts.counts())

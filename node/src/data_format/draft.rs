@@ -13,7 +13,7 @@ use std::os::unix::ffi::OsStrExt as _;
 use std::os::unix::fs::DirBuilderExt as _;
 use std::path::{Path, PathBuf};
 
-use mesh30k_files::{Access, AtomicFile, TEMPORARY_SUFFIX, if_present};
+use mesh30k_platform::files::{Access, AtomicFile, TEMPORARY_SUFFIX, if_present};
 
 const OBSOLETE_FILE: &str = "obsolete";
 const NEW_DIR: &str = "new";
@@ -39,7 +39,7 @@ impl Draft {
     /// # Errors
     /// The draft has that file already, or as for [`Self::replace`].
     pub fn write(&mut self, name: &Path, bytes: &[u8]) -> io::Result<()> {
-        mesh30k_files::create(&self.replace(name)?, bytes, Access::Owner)
+        mesh30k_platform::files::create(&self.replace(name)?, bytes, Access::Owner)
     }
 
     /// Returns the path at which the step creates the replacement of a file or of a whole
@@ -67,8 +67,8 @@ impl Draft {
     pub fn remove(&mut self, name: &Path) -> io::Result<()> {
         require_relative(name)?;
         // With its old mark, a store with fewer writes would look damaged.
-        let mark = (name == Path::new(mesh30k_store::DIR))
-            .then(|| PathBuf::from(mesh30k_store::MARK_FILE));
+        let mark = (name == Path::new(mesh30k_home::store::DIR))
+            .then(|| PathBuf::from(mesh30k_home::store::MARK_FILE));
         for name in mark.as_deref().into_iter().chain([name]) {
             self.obsolete.extend_from_slice(name.as_os_str().as_bytes());
             self.obsolete.push(0);
@@ -97,7 +97,11 @@ impl Draft {
             on_change();
             write(&mut draft)?;
             on_change();
-            mesh30k_files::create(&root.join(OBSOLETE_FILE), &draft.obsolete, Access::Owner)?;
+            mesh30k_platform::files::create(
+                &root.join(OBSOLETE_FILE),
+                &draft.obsolete,
+                Access::Owner,
+            )?;
             on_change();
             sync_tree(&root)?;
             sync(dir)
@@ -126,7 +130,7 @@ pub(super) fn apply(dir: &Path, version: usize, on_change: &dyn Fn()) -> io::Res
             delete(&dir.join(OsStr::from_bytes(name)), on_change)?;
         }
         // The list must be gone before the first move, or a repetition would delete new files.
-        mesh30k_files::remove(&list)?;
+        mesh30k_platform::files::remove(&list)?;
         on_change();
     }
 
@@ -143,7 +147,7 @@ pub(super) fn apply(dir: &Path, version: usize, on_change: &dyn Fn()) -> io::Res
 /// point, it stays.
 fn delete(path: &Path, on_change: &dyn Fn()) -> io::Result<()> {
     if !path.is_dir() {
-        match mesh30k_files::remove(path) {
+        match mesh30k_platform::files::remove(path) {
             Ok(()) => on_change(),
             Err(error)
                 if matches!(error.kind(), ErrorKind::NotFound | ErrorKind::NotADirectory) => {}
@@ -157,7 +161,7 @@ fn delete(path: &Path, on_change: &dyn Fn()) -> io::Result<()> {
         .filter(|child| !child.ends_with("lost+found"))
     {
         if child.is_symlink() {
-            mesh30k_files::remove(&child)?;
+            mesh30k_platform::files::remove(&child)?;
         } else {
             delete(&child, on_change)?;
         }

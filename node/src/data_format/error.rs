@@ -3,8 +3,8 @@
 use std::io::{self, ErrorKind};
 use std::path::PathBuf;
 
-use mesh30k_config::datadir::DataDirError;
-use mesh30k_config::ownership::OwnershipError;
+use mesh30k_home::config::datadir::DataDirError;
+use mesh30k_home::config::ownership::OwnershipError;
 
 use super::marker::MARKER_PREFIX;
 

@@ -4,7 +4,7 @@
 use std::path::{Path, PathBuf};
 use std::{fs, io};
 
-use mesh30k_files::Access;
+use mesh30k_platform::files::Access;
 
 /// The start of the names of the files that hold the version.
 pub const MARKER_PREFIX: &str = "mesh30k-format-";
@@ -21,12 +21,12 @@ pub(super) fn write(dir: &Path, version: usize, on_change: &dyn Fn()) -> io::Res
     for suffix in ["", SPARE_SUFFIX] {
         let path = dir.join(format!("{MARKER_PREFIX}{version}{suffix}"));
         if !path.try_exists()? {
-            mesh30k_files::create(&path, &[], Access::Shared)?;
+            mesh30k_platform::files::create(&path, &[], Access::Shared)?;
             on_change();
         }
     }
     for (_, path) in list(dir)?.into_iter().filter(|(found, _)| *found < version) {
-        mesh30k_files::remove(&path)?;
+        mesh30k_platform::files::remove(&path)?;
         on_change();
     }
     Ok(())

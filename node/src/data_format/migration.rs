@@ -9,8 +9,8 @@
 use std::io::{self, ErrorKind};
 use std::path::Path;
 
-use mesh30k_config::datadir::DATABASE_MARKER;
-use mesh30k_files::spare;
+use mesh30k_home::config::datadir::DATABASE_MARKER;
+use mesh30k_platform::files::spare;
 
 use super::draft::{self, Draft};
 use super::error::FormatError;

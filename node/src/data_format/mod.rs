@@ -19,7 +19,7 @@ mod tests;
 
 use std::path::Path;
 
-use mesh30k_config::datadir::{self, DataDir, DirLock};
+use mesh30k_home::config::datadir::{self, DataDir, DirLock};
 
 pub use self::draft::Draft;
 pub use self::error::FormatError;

@@ -4,7 +4,7 @@ use std::os::unix::fs::symlink;
 use std::path::{Path, PathBuf};
 use std::{fs, io};
 
-use mesh30k_files::spare;
+use mesh30k_platform::files::spare;
 use tempfile::TempDir;
 
 use super::migration::Migration;
@@ -192,7 +192,7 @@ fn no_version_accepts_a_half_migrated_directory() {
 #[test]
 fn replaced_store_loses_its_old_mark() {
     fn empty(draft: &mut Draft) -> io::Result<()> {
-        fs::create_dir(draft.replace(Path::new(mesh30k_store::DIR))?)
+        fs::create_dir(draft.replace(Path::new(mesh30k_home::store::DIR))?)
     }
     let dir = old_directory();
     Migration::new(
@@ -204,8 +204,8 @@ fn replaced_store_loses_its_old_mark() {
     )
     .run(&|_| {})
     .unwrap();
-    assert!(dir.path().join(mesh30k_store::DIR).is_dir());
-    assert!(!dir.path().join(mesh30k_store::MARK_FILE).exists());
+    assert!(dir.path().join(mesh30k_home::store::DIR).is_dir());
+    assert!(!dir.path().join(mesh30k_home::store::MARK_FILE).exists());
 }
 
 #[test]

@@ -3,6 +3,8 @@
 use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 
+use mesh30k_agents::checkpoints::{Checkpoints, OWN_CHECKPOINT_DIR};
+use mesh30k_agents::{AttachService, Attached, SavedAgents};
 use mesh30k_arrival::{
     self as arrival, ArrivalClock, ArrivalHandle, ArrivalParts, Harness, P2pLink, Rules,
 };
@@ -10,12 +12,12 @@ use mesh30k_arrival_core::hosted::Emulation;
 use mesh30k_blobs::{BlobError, BlobParts, Blobs, STALL_TIMEOUT};
 use mesh30k_chain::base_services::BaseServices;
 use mesh30k_chain::{LedgerHandle, LedgerReader};
-use mesh30k_config::Config;
-use mesh30k_config::datadir::DataDir;
 use mesh30k_consensus::raft::GroupSet;
-use mesh30k_grid::GridHandle;
-use mesh30k_keys::host_keys::ActiveHostKey;
-use mesh30k_keys::identity::NodeIdentity;
+use mesh30k_home::config::Config;
+use mesh30k_home::config::datadir::DataDir;
+use mesh30k_home::keys::host_keys::ActiveHostKey;
+use mesh30k_home::keys::identity::NodeIdentity;
+use mesh30k_home::store::Store;
 use mesh30k_ledger::types::NodeId;
 use mesh30k_membership::duties::{self, DutyHandle, DutyParts};
 use mesh30k_membership::failure_detector;
@@ -31,6 +33,7 @@ use mesh30k_native::{Caches, Environments, Runner, RunnerSettings};
 use mesh30k_p2p::AcceptError;
 use mesh30k_plans::Plans;
 use mesh30k_resources::Monitor;
+use mesh30k_resources::grid::GridHandle;
 use mesh30k_runtime::clock::monotonic;
 use mesh30k_runtime::lanes;
 use mesh30k_runtime::raft::RaftRuntime;
@@ -39,9 +42,6 @@ use mesh30k_runtime::supervise::spawn_restarted;
 use mesh30k_runtime::telemetry::Metrics;
 use mesh30k_sandbox::{Sandbox, SandboxSettings};
 use mesh30k_server::{ApiAccess, Member};
-use mesh30k_store::Store;
-use mesh30k_tasks::attached::{AttachService, Attached, SavedAgents};
-use mesh30k_tasks::checkpoints::{Checkpoints, OWN_CHECKPOINT_DIR};
 use mesh30k_tasks::engine::Executor;
 use mesh30k_tasks::{RunningParts, TaskHandle};
 use mesh30k_types::native::Capacity;

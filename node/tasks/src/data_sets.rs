@@ -8,7 +8,7 @@ use std::{fs, io};
 
 use futures::future::join_all;
 use mesh30k_api::data_sets::{AddedDataSet, DATA_SETS_MAX, DataSet};
-use mesh30k_config::running::data_home;
+use mesh30k_home::config::running::data_home;
 use mesh30k_native::{DataDirError, HostLink, JobView, Runner};
 use mesh30k_runtime::budget::KeyedBudget;
 use mesh30k_runtime::private_file::{self, FileError};

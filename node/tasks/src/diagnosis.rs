@@ -1,12 +1,12 @@
 //! The checks of `doctor` on native jobs: consent, confinement, GPUs and package managers.
 
 use mesh30k_api::diagnosis::{Finding, FindingKind as Kind, Severity};
-use mesh30k_config::NativeSettings;
+use mesh30k_home::config::NativeSettings;
 use mesh30k_ledger::query;
 use mesh30k_ledger::state::StateError;
 use mesh30k_ledger::types::AccountId;
 use mesh30k_native::{Confinement, Enforcement};
-use mesh30k_tasks_core::queue::GpuState;
+use mesh30k_tasks_core::host::queue::GpuState;
 
 use crate::services::Services;
 
@@ -182,7 +182,7 @@ fn tools(missing: &[&str]) -> Finding {
 
 #[cfg(test)]
 mod tests {
-    use mesh30k_config::Layers;
+    use mesh30k_home::config::Layers;
 
     use super::*;
 

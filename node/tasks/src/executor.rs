@@ -19,6 +19,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::try_join_all;
+use mesh30k_agents_core::{CallChain, Usage};
 use mesh30k_blobs::{BlobError, Blobs, Lease, LeasedTree, Ticket};
 use mesh30k_ledger::features::escrow::EnergyMethod;
 use mesh30k_ledger::features::priority::SchedulingPriority;
@@ -29,10 +30,9 @@ use mesh30k_runtime::budget::BudgetPermit;
 use mesh30k_runtime::telemetry::TaskOutcome;
 use mesh30k_sandbox::energy::Energy;
 use mesh30k_sandbox::{DiskGuard, FuelMeter, Reserved, Run, SandboxError, StartGate};
-use mesh30k_tasks_core::attached::{CallChain, Usage};
+use mesh30k_tasks_core::host::queue::{Displacer, GivingWay};
+use mesh30k_tasks_core::host::reservations::Reservations;
 use mesh30k_tasks_core::order::{ReservationId, RunId, Work};
-use mesh30k_tasks_core::queue::{Displacer, GivingWay};
-use mesh30k_tasks_core::reservations::Reservations;
 use mesh30k_types::agent_name::AgentName;
 use mesh30k_types::blob::{BlobRef, Tree};
 use mesh30k_types::checkpoint::Checkpoint;
@@ -53,11 +53,12 @@ pub(crate) use self::live_runs::{DialingJob, LiveRun};
 pub use self::model_reservation::{ModelLimits, ModelNeeds, ModelReservation, Pressure};
 pub(crate) use self::native::NativeOffer;
 pub use self::rights::{Access, AgentAccess};
+use mesh30k_agents::kill_switch::KillSwitch;
+use mesh30k_tasks_wire::{LOG_BYTES_MAX, RunKey};
+
 use crate::data_sets::DataSets;
-use crate::kill_switch::KillSwitch;
 use crate::meter::{EnergyMeter, with_machine_usage};
 use crate::services::{Services, blocking};
-use crate::wire::{LOG_BYTES_MAX, RunKey};
 
 /// Delay before a check tries again to enter a full sandbox queue.
 const BUSY_PAUSE: Duration = Duration::from_millis(100);

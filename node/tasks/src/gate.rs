@@ -16,9 +16,9 @@ use std::sync::Arc;
 
 use futures::FutureExt as _;
 use futures::future::{BoxFuture, Shared, WeakShared};
+use mesh30k_home::tokens::TokenId;
 use mesh30k_runtime::budget::{Allowance, BudgetPermit, KeyedBudget};
 use mesh30k_runtime::supervise;
-use mesh30k_tokens::TokenId;
 use tokio::task::JoinError;
 
 /// Maximum number of requests of one caller that work at once.

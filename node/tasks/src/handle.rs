@@ -5,6 +5,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use mesh30k_agents::{ContextService, Peers};
 use mesh30k_api::agents::ContextRow;
 use mesh30k_api::data_sets::MemberData;
 use mesh30k_api::diagnosis::Finding;
@@ -20,15 +21,20 @@ use mesh30k_runtime::private_file::FileError;
 use mesh30k_runtime::request::Request as _;
 use mesh30k_runtime::supervise::{spawn, spawn_restarted};
 use mesh30k_runtime::{access, lanes};
-use mesh30k_tasks_core::caller::Caller;
 use mesh30k_tasks_core::run::{Commands, StartTimes, Watch};
 use mesh30k_tasks_core::spec::AgentQuery;
 use mesh30k_tasks_core::status::{PartResult, TaskStatus};
+use mesh30k_tasks_wire::{
+    AttestRequest, CheckpointRequest, ContextListRequest, ContextTicketRequest, ContextsRequest,
+    DataRequest, FilesRequest, HoldingsRequest, LogRequest, LogTailsRequest, MESSAGE_BYTES_MAX,
+    OfferRequest, PaidRequest, ProgramAgeRequest, RanksRequest, Refusable, Reservation, RunOrder,
+    RunUsageRequest, SumRequest, TaskCall, USAGE_RUNS_MAX, UnreserveRequest, UsageRequest,
+};
+use mesh30k_types::caller::Caller;
 use mesh30k_types::failure::Failure;
 use mesh30k_types::native::{Environment, EnvironmentKind};
 use tokio::sync::{Semaphore, mpsc};
 
-use crate::attached::{ContextService, Peers};
 use crate::back_off;
 use crate::data_sets::DataSets;
 use crate::diagnosis::native_findings;
@@ -42,12 +48,6 @@ use crate::requester::{Context, NewTask, Outlook, PoolView, Task, TaskError, Tas
 use crate::services::{Services, now};
 use crate::tunnels::JobTunnels;
 use crate::verifier::Verifier;
-use crate::wire::{
-    AttestRequest, CheckpointRequest, ContextListRequest, ContextTicketRequest, ContextsRequest,
-    DataRequest, FilesRequest, HoldingsRequest, LogRequest, LogTailsRequest, MESSAGE_BYTES_MAX,
-    OfferRequest, PaidRequest, ProgramAgeRequest, RanksRequest, Refusable, Reservation, RunOrder,
-    RunUsageRequest, SumRequest, TaskCall, USAGE_RUNS_MAX, UnreserveRequest, UsageRequest,
-};
 
 /// Maximum number of concurrent requests from other nodes. Further requests are refused as busy.
 pub(crate) const REQUESTS_MAX: usize = 512;

@@ -9,10 +9,10 @@
 //! - [`Task`] is a task that this node runs for a client. It survives a restart.
 //! - [`History`] lists and finds a client's tasks and model calls.
 //! - [`gate`] limits how many API requests work at once.
-//! - [`wire`] has the messages between requester and host.
-//! - [`attached`] connects external programs, models and people as agents.
 //! - [`engine`] has the parts that model calls, which live in `mesh30k-models`, share with tasks.
-//! - [`checkpoints`] saves and replicates the state of attached programs.
+//!
+//! [`mesh30k_tasks_wire`] has the messages between requester and host. A host passes a call for an
+//! attached agent to [`mesh30k_agents`].
 //!
 //! # Data flow of one paid part
 //! ```text
@@ -40,9 +40,7 @@
 //! - Freezing an agent suspends its jobs and ends its calls. Their tasks continue after the thaw.
 #![cfg_attr(test, allow(clippy::unwrap_used, clippy::expect_used, clippy::panic))]
 
-pub mod attached;
 mod back_off;
-pub mod checkpoints;
 mod data_sets;
 mod diagnosis;
 mod executor;
@@ -51,10 +49,8 @@ mod gpu_readings;
 mod handle;
 mod history;
 mod host;
-mod kill_switch;
 mod machine;
 mod meter;
-pub mod own_command;
 mod payment;
 mod requester;
 mod running;
@@ -62,13 +58,11 @@ mod services;
 pub mod split;
 pub mod tunnels;
 mod verifier;
-pub mod wire;
 
-/// Placement, the kill switch, the job table and payments, for work that is not a task.
+/// Placement, the job table and payments, for work that is not a task.
 pub mod engine {
     pub use crate::executor::{Access, AgentAccess, Executor, JobTable, ListedJob, NewJob};
     pub use crate::host::Host;
-    pub use crate::kill_switch::KillSwitch;
     pub use crate::payment::submit;
     pub use crate::requester::{AGENT_RATE_FACTOR, Context, FreeAnswer, FreeWork, Narrowed};
     pub use crate::running::Running;
@@ -80,7 +74,7 @@ pub use handle::{StartError, TaskHandle, start};
 pub use history::{History, call_log};
 pub use host::HostedWork;
 pub use machine::Machine;
-pub use mesh30k_tasks_core::queue::GpuNeed;
+pub use mesh30k_tasks_core::host::queue::GpuNeed;
 pub use requester::{NewTask, OpenError, Outlook, Task, TaskError, UploadError, Uploads};
 pub use running::RunningParts;
 pub use services::{Services, blocking, now};

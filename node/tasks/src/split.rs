@@ -11,8 +11,8 @@ use std::io::{self, BufRead, Chain, Cursor, Read as _};
 use std::num::NonZeroUsize;
 
 use memchr::memchr_iter;
-use mesh30k_tasks_core::json::parse_untrusted;
 use mesh30k_types::failure::Failure;
+use mesh30k_types::json::parse_untrusted;
 
 /// The most bytes that are read past the part size to complete a record. It also limits a CSV
 /// header.

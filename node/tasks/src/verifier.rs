@@ -10,14 +10,14 @@ use mesh30k_ledger::features::escrow::{Attestation, TaskReceipt, TaskReport};
 use mesh30k_ledger::query;
 use mesh30k_ledger::types::NodeId;
 use mesh30k_tasks_core::order::Work;
-use mesh30k_tasks_core::trust::PROOF_FUEL_MAX;
+use mesh30k_tasks_core::placement::trust::PROOF_FUEL_MAX;
+use mesh30k_tasks_wire::CHECK_TIMEOUT;
 use mesh30k_types::failure::Failure;
 use mesh30k_types::job::Job;
 use tokio::sync::Mutex;
 
 use crate::executor::{DEFAULT_PRIORITY, Executor, Finished, Origin};
 use crate::services::Services;
-use crate::wire::CHECK_TIMEOUT;
 
 /// Maximum size of the module and stdin of a disputed job, in bytes. The blob quota and the timeout
 /// limit its mounts.

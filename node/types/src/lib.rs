@@ -8,6 +8,8 @@
 //! - [`wire`]: the envelope of mesh messages, with hybrid logical clocks and duplicate detection.
 //! - [`command`]: operator commands that are signed for one chain, expire, and cannot be replayed.
 //! - [`failure`]: why work has no result, as a code that programs can match on.
+//! - [`caller`]: who asks for something, what they may use, and who pays.
+//! - [`json`]: checks of untrusted JSON before it is parsed.
 //! - [`agent_name`]: how an attached agent is addressed.
 //! - [`blob`], [`job`] and [`output`]: content-addressed files, a sandboxed run over them, and its
 //!   result.
@@ -34,6 +36,7 @@
 
 pub mod agent_name;
 pub mod blob;
+pub mod caller;
 pub mod checkpoint;
 pub mod command;
 pub mod connectivity;
@@ -41,6 +44,7 @@ pub mod evidence;
 pub mod failure;
 pub mod host_dir;
 pub mod job;
+pub mod json;
 pub mod live_files;
 pub mod native;
 pub mod output;

@@ -10,7 +10,7 @@ use parking_lot::Mutex;
 
 use super::shared_buffers::{SharedBuffers, StreamProgress};
 use crate::clock;
-use crate::remote::Remote;
+use crate::peers::remote::Remote;
 use crate::shares::{Pool, Shares};
 
 const MIB: usize = 1 << 20;
@@ -104,8 +104,8 @@ mod tests {
     use libp2p::PeerId;
 
     use super::*;
-    use crate::address_prefix::AddressPrefix;
-    use crate::remote::PeerClass;
+    use crate::peers::address_prefix::AddressPrefix;
+    use crate::peers::remote::PeerClass;
 
     /// Lets new peers of one network reserve `bytes` each, until one is refused.
     fn fill(

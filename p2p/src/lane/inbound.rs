@@ -22,14 +22,14 @@ use super::inbox::InboxSender;
 use super::link::{Link, LinkError};
 use super::shared_buffers::StreamProgress;
 use super::{Lane, MAX_IN_FLIGHT, MAX_REASON_BYTES, NOT_A_MEMBER};
-use crate::activity::InFlight;
-use crate::address_prefix::AddressPrefix;
 use crate::command::{Command, Violation};
 use crate::counters::LiveLane;
-use crate::directory::Reach;
 use crate::logging::{bounded, peer_span};
+use crate::peers::activity::InFlight;
+use crate::peers::address_prefix::AddressPrefix;
+use crate::peers::directory::Reach;
+use crate::peers::remote::{PeerClass, Remote};
 use crate::rate_limit::{Permit, RateLimit, RateLimitError};
-use crate::remote::{PeerClass, Remote};
 use crate::spawner::TaskKind;
 use crate::streams::{Incoming, PeerStream, Route};
 

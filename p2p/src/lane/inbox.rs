@@ -10,7 +10,7 @@ use tokio::sync::mpsc;
 use super::inbound::Inbound;
 use super::queue::Budget;
 use super::{INBOX_FRAMES, Lane};
-use crate::remote::PeerClass;
+use crate::peers::remote::PeerClass;
 
 /// Maximum inbox frames per peer, so that one noisy peer cannot starve the others.
 const INBOX_FRAMES_PER_PEER: usize = INBOX_FRAMES / 2;

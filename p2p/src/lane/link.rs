@@ -15,7 +15,7 @@ use super::progress::SharedProgress;
 use super::shared_buffers::StreamProgress;
 use super::stall_timer::StallTimer;
 use crate::clock;
-use crate::remote::Remote;
+use crate::peers::remote::Remote;
 
 /// Write buffer high watermark. Above it, no new work is accepted. This backpressure bounds memory
 /// use.

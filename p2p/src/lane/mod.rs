@@ -44,7 +44,7 @@ use libp2p::StreamProtocol;
 pub use inbound::{Inbound, Reply, Undecodable};
 pub use inbox::Inbox;
 
-use crate::remote::PeerClass;
+use crate::peers::remote::PeerClass;
 
 /// Capacity of the send queue of each (peer, lane), in frames.
 pub const OUTBOUND_QUEUE_FRAMES: usize = 1024;

@@ -22,8 +22,8 @@ use super::{Lane, MAX_IN_FLIGHT, MAX_REASON_BYTES};
 use crate::clock;
 use crate::command::{Command, Violation};
 use crate::counters::LiveLane;
-use crate::directory::Reach;
 use crate::error::RequestError;
+use crate::peers::directory::Reach;
 use crate::spawner::TaskKind;
 use crate::streams::PeerStream;
 

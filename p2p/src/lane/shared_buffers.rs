@@ -11,9 +11,9 @@ use std::time::Duration;
 
 use tokio_util::sync::CancellationToken;
 
-use crate::address_prefix::AddressPrefix;
 use crate::clock::Instant;
-use crate::remote::{PeerClass, Remote};
+use crate::peers::address_prefix::AddressPrefix;
+use crate::peers::remote::{PeerClass, Remote};
 use crate::shares::{Pool, Shares};
 
 /// A stream is slow if it needs more than this many ms to transfer as many bytes as it holds.

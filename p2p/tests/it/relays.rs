@@ -3,9 +3,9 @@
 use std::time::Duration;
 
 use bytes::Bytes;
+use mesh30k_p2p::dial_back;
 use mesh30k_p2p::{
-    Control, Events, Lane, PeerClass, PeerClassifier, TransportKind, dial_back, spawn,
-    through_any_relay,
+    Control, Events, Lane, PeerClass, PeerClassifier, TransportKind, spawn, through_any_relay,
 };
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 

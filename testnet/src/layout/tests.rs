@@ -1,10 +1,11 @@
 //! Tests of the files that a testnet layout writes.
 
-use super::*;
 use std::collections::BTreeSet;
 use std::os::unix::fs::PermissionsExt as _;
 
-use mesh30k_config::Layers;
+use mesh30k_home::config::Layers;
+
+use super::*;
 
 fn create(dir: &Path, nodes: usize, validators: usize, agents: u32) -> Layout {
     Layout::create(dir, Size::new(nodes, validators, agents).unwrap()).unwrap()

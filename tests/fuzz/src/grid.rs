@@ -1,13 +1,13 @@
 //! Fuzz target for carbon intensity documents from an untrusted server.
 
 #[allow(dead_code, unreachable_pub)]
-#[path = "../../../node/grid/src/error.rs"]
+#[path = "../../../node/resources/src/grid/error.rs"]
 mod error;
 #[allow(dead_code, unreachable_pub)]
-#[path = "../../../node/grid/src/format.rs"]
+#[path = "../../../node/resources/src/grid/format.rs"]
 mod format;
 #[allow(dead_code, unreachable_pub)]
-#[path = "../../../node/grid/src/instant.rs"]
+#[path = "../../../node/resources/src/grid/instant.rs"]
 mod instant;
 
 use mesh30k_ledger::operation::MAX_INTENSITY_MG_PER_KWH;

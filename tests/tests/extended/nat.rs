@@ -13,7 +13,7 @@ use mesh30k_arrival_core::event::{EventKind, Strategy};
 use mesh30k_client::ApiClient;
 use mesh30k_client::events::{self, EventRequest};
 use mesh30k_client::wallet::Wallet;
-use mesh30k_keys::keystore::{Keystore, Passphrase};
+use mesh30k_home::keys::keystore::{Keystore, Passphrase};
 use mesh30k_ledger::keys::SecretKey;
 use mesh30k_ledger::types::{AgentId, NodeId};
 use mesh30k_tests::cli::{Background, Shell};

@@ -7,7 +7,7 @@ use std::time::Duration;
 use mesh30k_api::tuning::{CanaryRow, Suggestions};
 use mesh30k_arrival_core::event::Strategy;
 use mesh30k_client::events::{self, EventRequest};
-use mesh30k_config::datadir::DataDir;
+use mesh30k_home::config::datadir::DataDir;
 use mesh30k_ledger::features::governance::ProposalStatus;
 use mesh30k_ledger::features::governance::canary::SectorVerdict;
 use mesh30k_ledger::parameters::Parameter;

@@ -7,7 +7,7 @@ use crate::tree::Tree;
 
 /// The pure crates, from the lowest layer to the highest. They build and run without a network, a
 /// database or an async runtime.
-const PURE: [&str; 16] = [
+const PURE: [&str; 17] = [
     "p2p/backoff",
     "ledger",
     "consensus",
@@ -16,6 +16,7 @@ const PURE: [&str; 16] = [
     "node/chain/core",
     "node/arrival/core",
     "node/membership/core",
+    "node/agents/core",
     "node/tasks/core",
     "node/models/core",
     "node/plans/core",
@@ -28,32 +29,31 @@ const PURE: [&str; 16] = [
 
 /// The crates that do I/O, from the lowest layer to the highest. All of them are above the pure
 /// crates.
-const WITH_IO: [&str; 29] = [
+const WITH_IO: [&str; 28] = [
     "p2p",
-    "node/files",
     "node/platform",
+    "cli/terminal",
     "node/client",
     "node/runtime",
-    "node/keys",
-    "node/store",
-    "node/tokens",
     "node/tasks/sandbox",
     "node/tasks/native",
-    "node/config",
-    "node/grid",
+    "node/home",
     "node/resources",
     "node/blobs",
     "node/chain",
     "node/arrival",
     "node/membership",
+    "node/tasks/wire",
+    "node/agents",
     "node/tasks",
     "node/models",
+    "node/agents/runner",
     "node/plans",
     "node/repair",
     "node/server/mcp",
     "node/server",
+    "node/server/publisher",
     "node",
-    "cli/terminal",
     "testnet",
     "testnet/bench",
     "cli",

@@ -9,7 +9,7 @@ use crate::tree::Tree;
 /// text.
 const TEXT_ERRORS: &[&str] = &[
     "cli/src/cmd/node/mcp.rs",
-    "node/chain/src/member_recovery/files.rs",
+    "node/chain/src/recovery/member_recovery/files.rs",
     "node/server/mcp/src/upstream.rs",
     "node/tasks/sandbox/src/sandbox.rs",
 ];

@@ -22,8 +22,8 @@ struct Mechanism {
 
 const MECHANISMS: &[Mechanism] = &[
     Mechanism {
-        name: "mesh30k_files::journal",
-        home: "node/files/src/journal/",
+        name: "mesh30k_platform::files::journal",
+        home: "node/platform/src/files/journal/",
         signs: &[
             (".append(true)", "File::options().append(true).open(path)?"),
             (
@@ -47,8 +47,8 @@ const MECHANISMS: &[Mechanism] = &[
         ],
     },
     Mechanism {
-        name: "mesh30k_tasks_core::sse",
-        home: "node/tasks/core/src/sse.rs",
+        name: "mesh30k_models_core::sse",
+        home: "node/models/core/src/sse.rs",
         signs: &[
             (r#""data:""#, r#"line.strip_prefix(b"data:")"#),
             (r#""data: ""#, r#"line.starts_with("data: ")"#),
@@ -59,13 +59,13 @@ const MECHANISMS: &[Mechanism] = &[
             ),
         ],
         exemptions: &[(
-            "node/tasks/core/src/models/request.rs",
+            "node/models/core/src/calls/request.rs",
             "recognises data URLs",
         )],
     },
     Mechanism {
-        name: "mesh30k_tasks_core::models::Payload",
-        home: "node/tasks/core/src/models/payload.rs",
+        name: "mesh30k_models_core::calls::Payload",
+        home: "node/models/core/src/calls/payload.rs",
         signs: &[
             (r#"["choices"]["#, r#"let choice = &answer["choices"][0];"#),
             (
@@ -142,7 +142,7 @@ const MECHANISMS: &[Mechanism] = &[
         ],
         exemptions: &[
             (
-                "node/chain/src/sponsor/rate_limit.rs",
+                "node/chain/src/transactions/sponsor/rate_limit.rs",
                 "doubles the difficulty of a proof of work",
             ),
             (
@@ -189,8 +189,8 @@ const MECHANISMS: &[Mechanism] = &[
         ],
     },
     Mechanism {
-        name: "mesh30k_files::confined",
-        home: "node/files/src/confined/",
+        name: "mesh30k_platform::files::confined",
+        home: "node/platform/src/files/confined/",
         signs: &[
             (
                 "openat",
@@ -213,7 +213,7 @@ const MECHANISMS: &[Mechanism] = &[
         ],
         exemptions: &[
             (
-                "cli/src/cmd/task/tree/omissions.rs",
+                "cli/src/cmd/task/input/tree/omissions.rs",
                 "tells whether the user sends their home directory",
             ),
             (
@@ -255,7 +255,7 @@ const MECHANISMS: &[Mechanism] = &[
                 "limits classes of routes, and names routes in errors",
             ),
             (
-                "node/tasks/core/src/attached/endpoint.rs",
+                "node/agents/core/src/endpoint.rs",
                 "describes the API of a model server",
             ),
         ],
@@ -306,7 +306,7 @@ const MECHANISMS: &[Mechanism] = &[
                 "reports a local disk error, below the node's crates",
             ),
             (
-                "node/config/src/running.rs",
+                "node/home/src/config/running.rs",
                 "reports a local file that it cannot remove",
             ),
             (
@@ -351,7 +351,7 @@ const MECHANISMS: &[Mechanism] = &[
             ),
             ("node/plans/src/folder.rs", "rejects an invalid path"),
             (
-                "node/tasks/core/src/models/name.rs",
+                "node/models/core/src/calls/name.rs",
                 "rejects an invalid name",
             ),
             (
@@ -378,7 +378,7 @@ const MECHANISMS: &[Mechanism] = &[
         ],
         exemptions: &[
             (
-                "node/config/src/schema.rs",
+                "node/home/src/config/schema.rs",
                 "tells a path from a URL template",
             ),
             (
@@ -429,11 +429,11 @@ const MECHANISMS: &[Mechanism] = &[
         ],
         exemptions: &[
             (
-                "cli/src/cmd/task/stdin.rs",
+                "cli/src/cmd/task/input/stdin.rs",
                 "refills a pipe where that is possible, and gives a hint elsewhere",
             ),
             (
-                "cli/src/cmd/task/host_paths.rs",
+                "cli/src/cmd/task/request/host_paths.rs",
                 "names a directory of the hosts, and does not read it",
             ),
             (
@@ -466,7 +466,7 @@ const MECHANISMS: &[Mechanism] = &[
                 "is below the node's crates, and lowers the priority of compaction",
             ),
             (
-                "p2p/src/sockets.rs",
+                "p2p/src/transport/sockets.rs",
                 "is below the node's crates, and sets one socket option",
             ),
         ],

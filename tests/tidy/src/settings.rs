@@ -4,7 +4,7 @@ use crate::lines::unwrapped;
 use crate::mask::mask;
 use crate::tree::Tree;
 
-const TABLE: &str = "node/config/src/schema.rs";
+const TABLE: &str = "node/home/src/config/schema.rs";
 
 /// Finds node settings that no code reads.
 ///

@@ -5,22 +5,22 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Result, bail};
 use clap::{ArgGroup, Args};
+use mesh30k_agents_core::{Allowed, Description, InputSchema};
 use mesh30k_api::agents::Declaration;
 use mesh30k_api::routes;
 use mesh30k_ledger::types::Skill;
 use mesh30k_ledger::types::Uftns;
 use mesh30k_membership_core::agent_state::EnergySource;
-use mesh30k_tasks_core::attached::{Allowed, Description, InputSchema};
-use mesh30k_tasks_core::models::{MODEL_ID_BYTES_MAX, agent_name_of, is_virtual};
+use mesh30k_models_core::calls::{MODEL_ID_BYTES_MAX, agent_name_of, is_virtual};
+use mesh30k_runner::program::Program;
+use mesh30k_runner::tools::ToolServer;
+use mesh30k_terminal::read_text;
 use mesh30k_types::agent_name::AgentName;
 
 use super::definition::{Definition, TIMEOUT_S, TIMEOUT_S_MAX};
-use super::program::Program;
 use super::runner::{self, Parent};
-use super::tools::ToolServer;
 use super::{checks, save, trial};
 use crate::exit::UsageError;
-use crate::files::read_text;
 use crate::output::note;
 use crate::render::Output;
 use crate::session::Session;

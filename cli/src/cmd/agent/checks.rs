@@ -3,10 +3,10 @@
 use std::path::Path;
 
 use anyhow::{Context as _, Result, bail};
-use mesh30k_tasks_core::checks::{Check, Checks, Rule};
+use mesh30k_models_core::checks::{Check, Checks, Rule};
+use mesh30k_terminal::read_text;
 
 use crate::exit::UsageError;
-use crate::files::read_text;
 
 /// Maximum size of a schema's file. The limit of the schema itself is lower, but does not count
 /// whitespace.

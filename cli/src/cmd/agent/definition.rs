@@ -7,21 +7,21 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, bail};
+use mesh30k_agents_core::{AllowList, Allowed, Description, InputSchema};
 use mesh30k_api::agents::{DEFINITION_BYTES_MAX, Declaration};
 use mesh30k_ledger::types::Skill;
 use mesh30k_ledger::types::{NetworkKind, Uftns};
 use mesh30k_membership_core::agent_state::EnergySource;
 use mesh30k_models::upstream::{API_KEY_VARIABLE, Found};
+use mesh30k_models_core::calls::{ModelInfo, agent_name_of};
+use mesh30k_runner::program::Program;
 use mesh30k_runtime::private_file;
-use mesh30k_tasks_core::attached::{AllowList, Allowed, Description, InputSchema};
-use mesh30k_tasks_core::models::{ModelInfo, agent_name_of};
+use mesh30k_terminal::read_text;
 use mesh30k_types::agent_name::AgentName;
 use serde::{Deserialize, Serialize};
 use toml::Spanned;
 
-use super::program::Program;
 use crate::exit::UsageError;
-use crate::files::read_text;
 use crate::output::note;
 
 /// Lease duration. If this process sends no heartbeat for this long, the node reassigns the agent's

@@ -7,10 +7,10 @@ use anyhow::Result;
 use mesh30k_api::agents::LogRow;
 use mesh30k_api::routes::Endpoint;
 use mesh30k_client::{ApiClient, ClientError};
+use mesh30k_terminal::hour;
 
 use crate::output::complete;
 use crate::render::{Output, emit};
-use crate::units;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
@@ -48,7 +48,7 @@ pub(in crate::cmd) fn print_log(
 fn timestamped(LogRow { at, text }: &LogRow) -> String {
     format!(
         "{}:{:02}:{:02}Z  {text}",
-        units::hour(*at),
+        hour(*at),
         at.0 / 60_000 % 60,
         at.0 / 1_000 % 60
     )

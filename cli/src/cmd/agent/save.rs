@@ -183,7 +183,7 @@ fn undo(owner: &ApiClient, name: AgentName, file: &Path, previous: Option<&[u8]>
         Some(bytes) => private_file::replace(file, bytes).is_ok(),
         None => {
             owner.call(routes::DETACH_AGENT.at(&name)).is_ok()
-                || mesh30k_files::remove(file).is_ok()
+                || mesh30k_platform::files::remove(file).is_ok()
         }
     };
     note(match (is_undone, previous) {

@@ -12,7 +12,7 @@ use mesh30k_api::routes;
 use mesh30k_client::{ApiClient, Liveness, REQUEST_TIMEOUT};
 use mesh30k_models::serving::Settings;
 use mesh30k_models::upstream::Found;
-use mesh30k_tasks_core::models::{AUTO, COUNCIL};
+use mesh30k_models_core::calls::{AUTO, COUNCIL};
 
 use crate::cmd::model::StarterModel;
 use crate::cmd::node::background::{BackgroundNode, WAIT_MS, wait_until};

@@ -6,10 +6,10 @@ use anyhow::{Result, anyhow};
 use mesh30k_api::models::ModelBill;
 use mesh30k_api::sources::{CheckedOutcome, Duty, Outcome, Source, SourceState, Sources};
 use mesh30k_client::models::{ChatAnswer, ChatProgress};
-use mesh30k_terminal::{count, millis, percent, table};
+use mesh30k_terminal::{count, millis, or_dash, percent, table};
 use serde_json::{Value, json};
 
-use crate::output::{self, note, or_dash};
+use crate::output::{self, note};
 use crate::render::{Output, emit};
 use crate::session::Session;
 use crate::units::{carbon, price};

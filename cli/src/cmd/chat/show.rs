@@ -3,10 +3,9 @@
 use anyhow::Result;
 use mesh30k_api::conversations::{Change, ConversationRow, Handover, Partner, TranscriptEntry};
 use mesh30k_ledger::types::TimeMs;
-use mesh30k_terminal::count;
+use mesh30k_terminal::{count, from_now, or_dash};
 use serde_json::Value;
 
-use crate::output::{from_now, or_dash};
 use crate::render::Output;
 use crate::session::Session;
 

@@ -6,6 +6,7 @@ use std::io::{self, IsTerminal as _, Read as _};
 use anyhow::{Context as _, Result, bail};
 use mesh30k_api::conversations::{ConversationRow, Partner, TurnEvent, TurnRequest};
 use mesh30k_client::ApiClient;
+use mesh30k_terminal::or_dash;
 use mesh30k_types::agent_name::AgentName;
 use mesh30k_types::failure::Failure;
 use serde_json::json;
@@ -162,7 +163,7 @@ impl Printer {
     }
 
     fn write(&mut self, out: &mut Output, event: TurnEvent) {
-        let speaker = output::or_dash(self.partners.get(self.current));
+        let speaker = or_dash(self.partners.get(self.current));
         if self.partners.len() > 1 && !std::mem::replace(&mut self.has_heading, true) {
             out.line(format!("[{speaker}]"));
         }

@@ -6,7 +6,7 @@ use std::os::unix::process::CommandExt as _;
 use std::process::{Command, Stdio};
 
 use anyhow::Result;
-use mesh30k_config::datadir::data_home;
+use mesh30k_home::config::datadir::data_home;
 use mesh30k_platform::IS_MACOS;
 use mesh30k_runtime::private_file;
 

@@ -20,11 +20,11 @@ use mesh30k_client::signer::{Signer, Step};
 use mesh30k_client::transaction_file::OpenFiles;
 use mesh30k_client::urls::node_host_and_port;
 use mesh30k_client::wallet::Wallet;
+use mesh30k_terminal::sentence;
 use serde_json::json;
 
 use super::relay;
 use crate::exit::UsageError;
-use crate::output::sentence;
 
 const TOKEN_BYTES: usize = 16;
 const BODY_BYTES_MAX: usize = 1 << 20;

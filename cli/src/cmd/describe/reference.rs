@@ -17,7 +17,7 @@ pub(super) fn pages(program: &Command) -> [(&'static str, String); 4] {
             "configuration.md",
             page(
                 "Configuration",
-                &format!("```toml\n{}```\n", mesh30k_config::explain()),
+                &format!("```toml\n{}```\n", mesh30k_home::config::explain()),
             ),
         ),
         (

@@ -5,15 +5,15 @@ use std::io::ErrorKind;
 use std::path::Path;
 
 use anyhow::{Context as _, Result, bail, ensure};
+use mesh30k_agents_core::contexts::{PIN_PREFIX, check_size};
 use mesh30k_api::blobs::BlobPin;
 use mesh30k_api::events::Recipient;
 use mesh30k_arrival_core::event::ContextRef;
 use mesh30k_client::ApiClient;
 use mesh30k_client::blobs::{Directory, LocalEntry, LocalTree, Selection};
-use mesh30k_files::confined::is_hidden;
 use mesh30k_ledger::types::Hash;
+use mesh30k_platform::files::confined::is_hidden;
 use mesh30k_runtime::clock::wall_ms;
-use mesh30k_tasks_core::contexts::{PIN_PREFIX, check_size};
 use mesh30k_types::blob::{BlobRef, Tree, TreeEntry};
 
 use crate::output::note;

@@ -5,8 +5,8 @@ use mesh30k_api::events::{EventReport, ListParams};
 use mesh30k_api::routes;
 use mesh30k_client::ApiClient;
 use mesh30k_ledger::types::TimeMs;
+use mesh30k_terminal::{from_now, or_dash};
 
-use crate::output::{from_now, or_dash};
 use crate::render::Output;
 use crate::session::Session;
 

@@ -7,11 +7,11 @@ use mesh30k_api::events::{EventAgentRow, EventReport, PlanAnswer};
 use mesh30k_api::harness::ReleaseRow;
 use mesh30k_arrival_core::event::{Agreement, MissReason, Stage};
 use mesh30k_client::{ApiClient, events};
-use mesh30k_terminal::{count, grouped, histogram, millis, wrap};
+use mesh30k_terminal::{count, grouped, histogram, millis, or_dash, wrap};
 use mesh30k_types::time::MeshTimeUs;
 use serde::Serialize;
 
-use crate::output::{or_dash, percent};
+use crate::output::percent;
 use crate::render::Output;
 
 /// An event with more agents lists only those that missed T, failed or are still running.

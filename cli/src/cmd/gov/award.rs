@@ -8,11 +8,12 @@ use mesh30k_api::routes;
 use mesh30k_ledger::features::awards::{AwardStatus, AwardTerms};
 use mesh30k_ledger::operation::{CancelAward, EndorseAward, Operation};
 use mesh30k_ledger::types::{Contribution, Hash, Uftns};
+use mesh30k_terminal::utc;
 
 use crate::output::{hash_of, note};
 use crate::render::Output;
 use crate::session::{NODE_KEY, Session};
-use crate::units::{price, utc};
+use crate::units::price;
 
 /// Reward contributions, or cancel an award.
 #[derive(Subcommand)]

@@ -4,8 +4,7 @@ use mesh30k_api::tuning::{CanaryReportRow, CanaryRow, CanarySectorRow};
 use mesh30k_ledger::features::governance::canary::{Measurement, SectorVerdict};
 use mesh30k_ledger::features::governance::{Metric, ProposalStatus};
 use mesh30k_ledger::types::TimeMs;
-
-use crate::output::from_now;
+use mesh30k_terminal::from_now;
 
 /// Returns one sentence about the canary's stage, and one for each sector.
 pub(super) fn sentences(row: &CanaryRow, now: TimeMs) -> Vec<String> {

@@ -7,14 +7,13 @@ use mesh30k_ledger::operation::{
     MAX_EMERGENCY_MS, MAX_INTENSITY_MG_PER_KWH, Operation, ReportIntensity, SignalEmergency,
 };
 use mesh30k_ledger::types::{Disaster, Region, Zone, decimal};
+use mesh30k_terminal::{from_now, utc};
 
 use crate::cmd::market::carbon::declare::{AttestArgs, attest};
 use crate::exit::UsageError;
-use crate::output::from_now;
 use crate::render::Output;
 use crate::screen::duties::Duty;
 use crate::session::{NODE_KEY, Session};
-use crate::units;
 use crate::when::{MINUTE_MS, Span};
 
 #[derive(Subcommand)]
@@ -141,11 +140,7 @@ pub(super) fn emergencies(session: &Session) -> Result<Output> {
 
     for row in rows {
         let state = match row.until {
-            Some(until) => format!(
-                "in force until {} ({})",
-                units::utc(until),
-                from_now(now, until)
-            ),
+            Some(until) => format!("in force until {} ({})", utc(until), from_now(now, until)),
             None => format!(
                 "not in force; {} of {} signals",
                 row.signals.len(),
@@ -157,7 +152,7 @@ pub(super) fn emergencies(session: &Session) -> Result<Output> {
             out.line(format!(
                 "  {} signalled it until {}",
                 names.of(account),
-                units::utc(*until)
+                utc(*until)
             ));
         }
     }

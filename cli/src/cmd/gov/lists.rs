@@ -13,14 +13,14 @@ use mesh30k_api::routes;
 use mesh30k_ledger::features::governance::{Choice, ProposalStatus};
 use mesh30k_ledger::parameters::Parameter;
 use mesh30k_ledger::types::{AccountId, ProposalId};
-use mesh30k_terminal::{Line, grouped, percent};
+use mesh30k_terminal::{Line, grouped, or_dash, percent, utc};
 
-use crate::output::{note, or_dash};
+use crate::output::note;
 use crate::parameter_values;
 use crate::render::Output;
 use crate::screen::field;
 use crate::session::Session;
-use crate::units::{ftns, utc};
+use crate::units::ftns;
 use crate::voters::Voters;
 
 /// Arguments of `mesh30k gov list`.

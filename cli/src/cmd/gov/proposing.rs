@@ -13,10 +13,10 @@ use mesh30k_ledger::features::governance::{
 use mesh30k_ledger::operation::{EnactProposal, Operation, Propose};
 use mesh30k_ledger::parameters::Parameter;
 use mesh30k_ledger::types::{ProposalId, SpanMs, TimeMs, visible};
+use mesh30k_terminal::{or_dash, read_text};
 
 use crate::exit::{RefusedError, UsageError};
-use crate::files::read_text;
-use crate::output::{note, or_dash};
+use crate::output::note;
 use crate::parameter_values;
 use crate::render::{Output, emit};
 use crate::session::{NODE_KEY, Session};

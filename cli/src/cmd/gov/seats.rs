@@ -5,14 +5,12 @@ use clap::{ArgGroup, Args};
 use mesh30k_ledger::features::governance::{ProposalKind, SeatChange};
 use mesh30k_ledger::key_policy::KeyPolicy;
 use mesh30k_ledger::keys::PublicKey;
-use mesh30k_terminal::count;
+use mesh30k_terminal::{count, or_dash, utc};
 
 use super::proposing::Proposer;
 use crate::exit::UsageError;
-use crate::output::or_dash;
 use crate::render::Output;
 use crate::session::Session;
-use crate::units::utc;
 
 /// Proposes `node` as a validator with this key, or proposes its removal if `key` is `None`.
 pub(super) fn propose(

@@ -13,10 +13,9 @@ use mesh30k_api::tuning::CanaryRow;
 use mesh30k_ledger::features::governance::{ProposalKind, ProposalStatus, Track};
 use mesh30k_ledger::parameters::Parameter;
 use mesh30k_ledger::types::{AccountId, ProposalId, TimeMs};
-use mesh30k_terminal::{Line, Tone, count, percent};
+use mesh30k_terminal::{Line, Tone, count, from_now, percent};
 
 use super::canary;
-use crate::output::from_now;
 use crate::render::Output;
 use crate::screen::{field, field_label};
 use crate::session::Session;

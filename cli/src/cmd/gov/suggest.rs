@@ -6,11 +6,10 @@ use clap::Args;
 use mesh30k_api::routes;
 use mesh30k_api::tuning::{DayRow, Draft, WatchedMetric};
 use mesh30k_ledger::features::governance::{Canary, ProposalKind};
-use mesh30k_terminal::count;
+use mesh30k_terminal::{count, or_dash};
 
 use super::proposing::Details;
 use crate::exit::RefusedError;
-use crate::output::or_dash;
 use crate::render::Output;
 use crate::session::{NODE_KEY, Session};
 

@@ -6,8 +6,8 @@ use mesh30k_api::routes;
 use mesh30k_ledger::features::governance::{ProposalStatus, Topic, Track};
 use mesh30k_ledger::operation::{DelegateVotes, Operation};
 use mesh30k_ledger::types::ProposalId;
+use mesh30k_terminal::or_dash;
 
-use crate::output::or_dash;
 use crate::render::Output;
 use crate::session::{NODE_KEY, Session};
 

@@ -2,7 +2,7 @@
 
 use anyhow::Result;
 use mesh30k_api::diagnosis::{FindingKind as Kind, Severity};
-use mesh30k_config::{Layers, NativeSettings, Origin};
+use mesh30k_home::config::{Layers, NativeSettings, Origin};
 use mesh30k_ledger::types::NetworkKind;
 
 use super::screen::Screen;

@@ -5,10 +5,10 @@ use std::time::Duration;
 
 use anyhow::{Context as _, Result, anyhow, bail};
 use mesh30k_api::diagnosis::{FindingKind as Kind, Severity};
-use mesh30k_chain::member_recovery::{
+use mesh30k_chain::recovery::member_recovery::{
     InvitedBranch, KnownMember, TokenTrust, record_invitation, record_token_trust,
 };
-use mesh30k_config::{BootstrapNode, NetworkDescription, NetworkFile};
+use mesh30k_home::config::{BootstrapNode, NetworkDescription, NetworkFile};
 use mesh30k_ledger::features::members::Application;
 use mesh30k_ledger::genesis::Genesis;
 use mesh30k_ledger::key_policy::KeyPolicy;

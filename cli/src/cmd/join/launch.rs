@@ -6,16 +6,18 @@ use std::thread;
 
 use anyhow::{Context as _, Result, bail};
 use mesh30k_api::diagnosis::{FindingKind as Kind, Severity};
-use mesh30k_config::datadir::{self, DataDir};
-use mesh30k_config::{Config, Layers, NetworkFile, Origin};
-use mesh30k_keys::identity::NodeIdentity;
+use mesh30k_home::config::datadir::{self, DataDir};
+use mesh30k_home::config::{Config, Layers, NetworkFile, Origin};
+use mesh30k_home::keys::identity::NodeIdentity;
 use mesh30k_ledger::features::topology::NodeRegistration;
 use mesh30k_ledger::key_policy::KeyPolicy;
 use mesh30k_ledger::keys::PublicKey;
 use mesh30k_ledger::types::{ChainId, Hash, MemberName, TimeMs};
 use mesh30k_node::data_format;
+use mesh30k_publisher::seat_token::SeatToken;
 use mesh30k_resources::Monitor;
 use mesh30k_runtime::clock::wall_ms;
+use mesh30k_terminal::sentence;
 
 use super::consent;
 use super::log_place::LogPlace;
@@ -24,7 +26,6 @@ use super::reporter::{ProgressReporter, RunMode};
 use super::screen::Screen;
 use super::test_network::apply_for_seat;
 use crate::claim;
-use crate::cmd::network::seat_token::SeatToken;
 use crate::cmd::node::background::BackgroundNode;
 use crate::cmd::node::{self, NodeArgs};
 use crate::confirm::{is_confirmed, is_interactive};
@@ -34,7 +35,6 @@ use crate::exit::UsageError;
 use crate::joined::JoinedNode;
 use crate::machine::Machine;
 use crate::node_dir::NodeDir;
-use crate::output::sentence;
 use crate::render::Output;
 use crate::session::Session;
 

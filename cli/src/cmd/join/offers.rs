@@ -5,11 +5,10 @@ use std::fmt::Display;
 
 use mesh30k_api::diagnosis::{Finding, FindingKind as Kind, Severity};
 use mesh30k_api::routes;
+use mesh30k_client::operators::{operator_accounts, operators_names};
 use mesh30k_client::{ApiClient, ClientError};
 use mesh30k_ledger::types::NodeId;
 use mesh30k_terminal::count;
-
-use crate::published;
 
 /// Maximum number of names in one list.
 const NAMES_MAX: usize = 5;
@@ -33,7 +32,7 @@ pub(super) fn findings(client: &ApiClient, me: Option<NodeId>) -> Vec<Finding> {
 
 /// Returns whether an operator serves a chat model.
 pub(super) fn has_operators_model(client: &ApiClient) -> Result<bool, ClientError> {
-    let operators = published::operator_accounts(client)?;
+    let operators = operator_accounts(client)?;
     let servers = client.call(routes::MODEL_SERVERS)?;
     Ok(servers
         .iter()
@@ -58,7 +57,7 @@ fn hosts(client: &ApiClient, me: Option<NodeId>) -> Result<String, ClientError> 
 }
 
 fn programs(client: &ApiClient) -> Result<String, ClientError> {
-    let names = published::operators_names(client)?;
+    let names = operators_names(client)?;
     Ok(if names.is_empty() {
         "the operators have published none".to_owned()
     } else {

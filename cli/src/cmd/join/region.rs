@@ -4,7 +4,7 @@ use std::fs;
 
 use anyhow::Result;
 use mesh30k_api::diagnosis::{Finding, FindingKind as Kind, Severity};
-use mesh30k_config::{Layers, Origin};
+use mesh30k_home::config::{Layers, Origin};
 use mesh30k_ledger::types::Region;
 
 use crate::time_zone::time_zone;

@@ -9,21 +9,21 @@ use mesh30k_api::live::LiveState;
 use mesh30k_api::routes;
 use mesh30k_api::status::{AddressRow, AddressScope, Reachability, Status};
 use mesh30k_client::ApiClient;
-use mesh30k_config::Config;
+use mesh30k_client::operators::operators_names;
+use mesh30k_home::config::Config;
 use mesh30k_ledger::features::topology::PROVEN_DAYS;
 use mesh30k_ledger::types::AccountId;
 use mesh30k_membership::probe::place_of;
+use mesh30k_publisher::seat_token::SeatToken;
 use mesh30k_runtime::clock::monotonic;
+use mesh30k_terminal::sentence;
 
 use super::progress::{Progress, ProgressAction};
 use super::screen::Screen;
 use super::{offers, test_network};
-use crate::cmd::network::seat_token::SeatToken;
 use crate::diagnosis::checks;
 use crate::diagnosis::facts::{self, Facts};
 use crate::node_dir::NodeDir;
-use crate::output::sentence;
-use crate::published;
 use crate::screen::hub_sentence;
 use crate::session::NODE_KEY;
 
@@ -268,7 +268,7 @@ impl ProgressReporter {
                 if self.is_test_network && matches!(offers::has_operators_model(client), Ok(true)) {
                     commands.insert(0, format!("ask{api} \"Why is the sky blue?\""));
                 }
-                if let Ok([name, ..]) = published::operators_names(client).as_deref() {
+                if let Ok([name, ..]) = operators_names(client).as_deref() {
                     commands.push(format!("run {name}{api} -- --help"));
                 }
                 commands.extend([

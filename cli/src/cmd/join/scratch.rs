@@ -6,13 +6,14 @@ use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _};
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, Result};
-use mesh30k_config::datadir::{self, DataDirError, DirLock};
+use mesh30k_home::config::datadir::{self, DataDirError, DirLock};
+use mesh30k_terminal::sentence;
 use rustix::process::geteuid;
 
 use crate::claim::Claim;
 use crate::joined::JoinedNode;
 use crate::node_dir::NodeDir;
-use crate::output::{note, sentence};
+use crate::output::note;
 
 const PREFIX: &str = "mesh30k-temporary-";
 const NODE: &str = "node";

@@ -6,12 +6,12 @@
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, Result, bail, ensure};
-use mesh30k_config::NetworkFile;
-use mesh30k_tasks_core::json::count_values;
+use mesh30k_client::fetch::fetch_text;
+use mesh30k_home::config::NetworkFile;
+use mesh30k_terminal::read_text;
+use mesh30k_types::json::count_values;
 
 use crate::exit::{RefusedError, UsageError};
-use crate::fetch::fetch_text;
-use crate::files::read_text;
 
 /// Built-in networks as space-separated `NAME=URL` pairs, set at build time.
 const BUILT_IN: Option<&str> = option_env!("MESH30K_NETWORKS");

@@ -20,7 +20,7 @@ use mesh30k_types::blob::BlobRef;
 use super::created;
 use crate::cmd::model;
 use crate::cmd::node::blob::add_once;
-use crate::cmd::task::source::check_file;
+use crate::cmd::task::input::source::check_file;
 use crate::exit::UsageError;
 use crate::published::{self, Published};
 use crate::render::Output;

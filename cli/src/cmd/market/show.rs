@@ -7,14 +7,14 @@ use mesh30k_api::market::{KINDS, ListingRow, ListingsQuery, Page, program_name};
 use mesh30k_api::routes;
 use mesh30k_ledger::features::market::{Impact, Item, Listing, Rating};
 use mesh30k_ledger::types::CarbonMass;
-use mesh30k_terminal::count;
+use mesh30k_terminal::{count, or_dash, utc};
 use mesh30k_types::agent_name::AgentName;
 
 use crate::cmd::model;
-use crate::output::{or_dash, percent};
+use crate::output::percent;
 use crate::render::Output;
 use crate::session::Session;
-use crate::units::{self, utc};
+use crate::units;
 
 /// Arguments of `market list`.
 #[derive(Args)]

@@ -12,10 +12,9 @@ use mesh30k_api::routes;
 use mesh30k_ledger::types::{AgentClass, AgentId, ClusterId, Region, SectorId, Uftns};
 use mesh30k_membership_core::registry::Extreme;
 use mesh30k_runtime::clock::wall_ms;
-use mesh30k_terminal::millis;
+use mesh30k_terminal::{millis, or_dash};
 
 use self::contexts::KnownContexts;
-use crate::output::or_dash;
 use crate::render::Output;
 use crate::session::Session;
 use crate::units::price;

@@ -8,8 +8,8 @@ use mesh30k_api::health::HealthReport;
 use mesh30k_api::routes;
 use mesh30k_ledger::types::{Scope, TimeMs};
 use mesh30k_membership_core::health::{BreakerCommand, MAX_OPEN_MS};
+use mesh30k_terminal::from_now;
 
-use crate::output::from_now;
 use crate::render::Output;
 use crate::session::{OPERATOR_KEY, Session};
 use crate::when::{SECOND_MS, Span};

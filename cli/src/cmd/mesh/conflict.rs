@@ -9,11 +9,10 @@ use mesh30k_membership_core::conflict::{
     ConflictDecision, ConflictId, ConflictRecord, Decider, Finding, Observation, RECORDS_KEPT,
     ResolveCommand, URGENT, verify_chain,
 };
+use mesh30k_terminal::{from_now, utc};
 
-use crate::output::from_now;
 use crate::render::Output;
 use crate::session::{OPERATOR_KEY, Session};
-use crate::units::utc;
 
 /// Review and resolve conflicts (wrong answers) and quarantines.
 #[derive(Subcommand)]

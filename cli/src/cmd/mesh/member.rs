@@ -15,11 +15,10 @@ use mesh30k_ledger::features::members::InvitedRole;
 use mesh30k_ledger::operation::{Operation, RemoveMember};
 use mesh30k_ledger::types::NodeId;
 use mesh30k_runtime::clock::monotonic;
-use mesh30k_terminal::{count, grouped};
+use mesh30k_terminal::{count, from_now, grouped};
 use serde::Serialize;
 
 use crate::exit::{RefusedError, UsageError};
-use crate::output::from_now;
 use crate::render::Output;
 use crate::screen::pool::{PoolAnswer, machine_table};
 use crate::session::{NODE_KEY, OPERATOR_KEY, Session};

@@ -1,8 +1,8 @@
 //! `mesh30k mesh nodes`: lists nodes with their reachability and version.
 
 use anyhow::Result;
+use mesh30k_terminal::or_dash;
 
-use crate::output::or_dash;
 use crate::render::Output;
 use crate::session::Session;
 

@@ -7,12 +7,10 @@ use mesh30k_api::routes;
 use mesh30k_ledger::types::{SectorId, SpanMs};
 use mesh30k_membership_core::sli::{Granularity, Sli};
 use mesh30k_membership_core::work::WorkCounts;
-use mesh30k_terminal::grouped;
+use mesh30k_terminal::{grouped, hour, or_dash};
 
-use crate::output::or_dash;
 use crate::render::Output;
 use crate::session::Session;
-use crate::units::hour;
 
 #[derive(Args)]
 #[command(

@@ -11,7 +11,7 @@ use std::thread;
 use anyhow::{Context as _, Result, anyhow, bail};
 use mesh30k_api::status::DiskRow;
 use mesh30k_backoff::Backoff;
-use mesh30k_chain::disk;
+use mesh30k_chain::database::disk;
 use mesh30k_client::ApiClient;
 use mesh30k_runtime::disk::DiskReading;
 use sha2::{Digest as _, Sha256};

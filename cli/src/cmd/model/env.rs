@@ -8,7 +8,7 @@ use mesh30k_api::routes;
 use mesh30k_api::tokens::{TokenRequest, TokenRow};
 use mesh30k_client::ApiClient;
 use mesh30k_ledger::types::Uftns;
-use mesh30k_tasks_core::models::{ModelKind, is_virtual, virtual_model};
+use mesh30k_models_core::calls::{ModelKind, is_virtual, virtual_model};
 use mesh30k_types::agent_name::AgentName;
 use serde::Deserialize;
 

@@ -6,6 +6,7 @@ use std::{env, fs};
 
 use anyhow::{Context as _, Result, anyhow, bail, ensure};
 use mesh30k_client::bypass_proxy_if_local;
+use mesh30k_client::fetch::{failure, proxy_variable};
 use mesh30k_client::urls::with_scheme;
 use mesh30k_models::files::{FileSet, parts_of, stem};
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, percent_decode_str, utf8_percent_encode};
@@ -17,9 +18,7 @@ use ureq::http::Response;
 use ureq::tls::{PemItem, RootCerts, TlsConfig, parse_pem};
 use url::Url;
 
-use crate::diagnosis::facts::proxy_variable;
 use crate::exit::UsageError;
-use crate::fetch::failure;
 
 const DEFAULT_ENDPOINT: &str = "https://huggingface.co";
 /// The host names in the URLs that users copy from Hugging Face.

@@ -8,10 +8,9 @@ use mesh30k_api::models::{ModelRow, ModelState};
 use mesh30k_api::routes;
 use mesh30k_ledger::types::Uftns;
 use mesh30k_models::files::ModelListing;
-use mesh30k_terminal::{count, grouped, percent};
+use mesh30k_terminal::{count, grouped, or_dash, percent};
 
 use super::stored;
-use crate::output::or_dash;
 use crate::render::Output;
 use crate::session::Session;
 use crate::units::{price, size};

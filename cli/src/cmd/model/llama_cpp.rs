@@ -11,7 +11,7 @@ use std::process::Command;
 
 use anyhow::{Context as _, Result, bail, ensure};
 use flate2::read::GzDecoder;
-use mesh30k_config::running::data_home;
+use mesh30k_home::config::running::data_home;
 use mesh30k_models::serving::Llama;
 use serde::Deserialize;
 

@@ -7,7 +7,7 @@ use mesh30k_ledger::features::market::{Content, Item, Listing, ListingTerms};
 use mesh30k_ledger::operation::{Operation, Publish};
 use mesh30k_ledger::types::{Hash, Uftns};
 use mesh30k_models::files::{ModelListing, Stage};
-use mesh30k_tasks_core::models::candidate_name;
+use mesh30k_models_core::calls::candidate_name;
 use mesh30k_types::blob::BlobRef;
 
 use super::provenance::Provenance;

@@ -16,8 +16,8 @@ use mesh30k_client::ApiClient;
 use mesh30k_ledger::operation::{Operation, Unlist};
 use mesh30k_ledger::types::{AccountId, Hash};
 use mesh30k_models::files::{ModelListing, Stage};
+use mesh30k_models_core::calls::candidate_name;
 use mesh30k_models_core::score::DECISIVE_QUESTIONS_MIN;
-use mesh30k_tasks_core::models::candidate_name;
 
 use super::check::{QuestionSet, measure};
 use super::publication::Publication;

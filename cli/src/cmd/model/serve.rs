@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use anyhow::{Context as _, Result, bail, ensure};
 use clap::Args;
+use mesh30k_agents_core::{AllowList, Allowed};
 use mesh30k_api::models::{ServedModelRow, agent_name_of};
 use mesh30k_api::routes;
 use mesh30k_api::work::Accepted;
@@ -11,7 +12,7 @@ use mesh30k_client::ApiClient;
 use mesh30k_ledger::types::{SpanMs, Uftns};
 use mesh30k_models::files::ModelListing;
 use mesh30k_models::serving::{Llama, MODELS_MAX, Scope, Service, Settings, check_confinement};
-use mesh30k_tasks_core::attached::{AllowList, Allowed};
+use mesh30k_terminal::or_dash;
 use serde_json::json;
 
 use super::hub::hub_address;
@@ -19,7 +20,7 @@ use super::settings::{NodeSettings, await_listed, checked_arguments, run_trial};
 use super::{add, llama_cpp, stored};
 use crate::cmd::agent::{MODEL_SLOTS, TIMEOUT_S, TIMEOUT_S_MAX, default_price};
 use crate::exit::{RefusedError, UsageError};
-use crate::output::{note, or_dash};
+use crate::output::note;
 use crate::render::Output;
 use crate::session::Session;
 use crate::when::{DAY_MS, MINUTE_MS, SECOND_MS, Span};

@@ -3,11 +3,11 @@
 use anyhow::Result;
 use mesh30k_resources::Monitor;
 use mesh30k_runtime::clock::monotonic;
+use mesh30k_terminal::or_dash;
 
 use super::hub::{Hub, Projector};
 use super::llama_cpp::{self, Release};
 use crate::cmd::node::layers;
-use crate::output::or_dash;
 use crate::session::Session;
 use crate::units::size;
 

@@ -1,15 +1,13 @@
 //! Fetches and confirms trusted checkpoints using the operator's own node.
 
-use anyhow::{Context as _, Result};
-use mesh30k_api::routes;
-use mesh30k_chain::member_recovery::Branch;
-use mesh30k_client::ApiClient;
-use mesh30k_config::checkpoint_of;
+use anyhow::Result;
+use mesh30k_chain::recovery::member_recovery::Branch;
+use mesh30k_home::config::checkpoint_of;
 use mesh30k_ledger::checkpoint::Checkpoint;
 use mesh30k_ledger::finality_proof::FinalityProof;
 use mesh30k_ledger::genesis::Genesis;
-use mesh30k_ledger::state_receipt::{OPERATORS_KEY, StateReceipt};
 use mesh30k_ledger::validator_set_change::{ValidatorSetChange, up_to};
+use mesh30k_publisher::proof::operators_proof;
 
 use crate::session::Session;
 
@@ -49,13 +47,4 @@ pub(super) fn confirm(session: &Session, genesis: &Genesis, checkpoint: &Checkpo
         epoch,
         before.map_or(&genesis.validators, ValidatorSetChange::validators),
     )?)
-}
-
-/// Returns a verified proof of the operators after the latest final block.
-pub(super) fn operators_proof(client: &ApiClient, genesis: &Genesis) -> Result<StateReceipt> {
-    let receipt = client.call(routes::KEY_PROOF.at(&hex::encode(OPERATORS_KEY)))?;
-    receipt.verify_operators(genesis).context(
-        "the node belongs to a different network; select one of this network's nodes with --api",
-    )?;
-    Ok(receipt)
 }

@@ -3,8 +3,8 @@
 
 use anyhow::{Result, ensure};
 use clap::Args;
-use mesh30k_config::NetworkDescription;
-use mesh30k_config::founding::{self, FoundingValidator};
+use mesh30k_home::config::NetworkDescription;
+use mesh30k_home::config::founding::{self, FoundingValidator};
 use mesh30k_ledger::features::governance::{Constitution, ParameterChange};
 use mesh30k_ledger::finality::Validator;
 use mesh30k_ledger::genesis::Genesis;

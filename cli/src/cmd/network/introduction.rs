@@ -7,10 +7,9 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, Result, ensure};
 use clap::{Args, ValueEnum};
-use mesh30k_config::BootstrapNode;
-use mesh30k_config::datadir;
-use mesh30k_keys::identity::NodeIdentity;
-use mesh30k_keys::keystore::KeyName;
+use mesh30k_home::config::{BootstrapNode, datadir};
+use mesh30k_home::keys::identity::NodeIdentity;
+use mesh30k_home::keys::keystore::KeyName;
 use mesh30k_ledger::features::topology::{MAX_ADDRESSES, NodeRegistration};
 use mesh30k_ledger::keys::PublicKey;
 use mesh30k_ledger::types::{Hash, Region};
@@ -174,7 +173,10 @@ impl Machine {
         } else {
             data_format::open(&self.dir)?;
         }
-        let has_run = self.dir.join(mesh30k_files::spare::DIR).try_exists()?;
+        let has_run = self
+            .dir
+            .join(mesh30k_platform::files::spare::DIR)
+            .try_exists()?;
         let transport_key = NodeIdentity::open(&keys, has_run)?.transport_key().public();
         Ok(Role::Bootstrap {
             transport_key,

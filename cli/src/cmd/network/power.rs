@@ -5,7 +5,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use mesh30k_config::NetworkDescription;
+use mesh30k_home::config::NetworkDescription;
 use mesh30k_ledger::features::governance::ElectedRole;
 use mesh30k_ledger::key_policy::KeyPolicy;
 use mesh30k_ledger::parameters::Parameter;

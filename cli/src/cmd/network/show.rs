@@ -3,13 +3,13 @@
 use std::fmt::Display;
 use std::path::Path;
 
-use mesh30k_config::NetworkFile;
+use mesh30k_home::config::NetworkFile;
 use mesh30k_ledger::keys::PublicKey;
-use mesh30k_terminal::count;
+use mesh30k_terminal::{count, or_dash};
 use serde_json::json;
 
 use super::power;
-use crate::output::{or_dash, percent};
+use crate::output::percent;
 use crate::parameter_values;
 use crate::render::Output;
 use crate::units::ftns;

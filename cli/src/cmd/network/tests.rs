@@ -1,7 +1,7 @@
 //! Tests of the rules for founding a network and of network file verification.
 
 use mesh30k_api::diagnosis::Severity;
-use mesh30k_config::founding::FoundingValidator;
+use mesh30k_home::config::founding::FoundingValidator;
 use mesh30k_ledger::codec::encode;
 use mesh30k_ledger::features::governance::{Constitution, ElectedRole};
 use mesh30k_ledger::features::topology::NodeRegistration;
@@ -13,12 +13,14 @@ use mesh30k_ledger::state::MemoryState;
 use mesh30k_ledger::state_receipt::{OPERATORS_KEY, StateReceipt};
 use mesh30k_ledger::types::{Epoch, Hash, Height, NodeId, Round, Uftns};
 use mesh30k_ledger::{query, smt};
+use mesh30k_publisher::host::Host;
+use mesh30k_publisher::{mirrors, service as publisher};
 use serde_json::{Value, json};
 
 use super::founding::Limits;
 use super::introduction::Role;
 use super::power::PowerError;
-use super::test_network::{Host, chain_of, found};
+use super::test_network::{chain_of, found};
 use super::*;
 use crate::diagnosis::checks;
 

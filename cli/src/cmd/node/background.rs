@@ -11,7 +11,8 @@ use std::time::Duration;
 use std::{env, thread};
 
 use anyhow::{Context as _, Result, bail, ensure};
-use mesh30k_config::Origin;
+use mesh30k_home::config::Origin;
+use mesh30k_home::config::datadir::LOG_FILE;
 use mesh30k_runtime::clock::monotonic;
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::json;
@@ -21,8 +22,6 @@ use crate::claim;
 use crate::node_dir::NodeDir;
 use crate::render::Output;
 
-/// The file in the data directory that gets the output of a background node. Each start empties it.
-pub(super) const LOG_FILE: &str = "node.log";
 /// Time for a node to stop, or for a node that has started to answer.
 pub(crate) const WAIT_MS: u64 = 60_000;
 const POLL_INTERVAL: Duration = Duration::from_millis(200);

@@ -3,8 +3,6 @@
 //! A backup holds the data directory without its caches and its voting history. It has the ledger
 //! and the validator key, and the restored node is fenced until it can vote safely (ADR 0060).
 
-mod archive;
-mod contents;
 mod grants;
 mod restoring;
 
@@ -15,24 +13,6 @@ use std::os::unix::ffi::OsStrExt as _;
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::Path;
 
-use anyhow::{Context as _, Result};
-use mesh30k_api::members::MemberRow;
-use mesh30k_api::routes;
-use mesh30k_chain::account_of;
-use mesh30k_chain::database::LedgerImage;
-use mesh30k_config::datadir::{self, GENESIS_FILE, LEDGER_COPY_FILE};
-use mesh30k_config::{Config, Layers};
-use mesh30k_files::{Access, TEMPORARY_SUFFIX, spare};
-use mesh30k_keys::identity::NodeIdentity;
-use mesh30k_ledger::query;
-use mesh30k_ledger::types::Height;
-use mesh30k_node::data_format;
-use mesh30k_store::Store;
-use serde_json::json;
-use tempfile::TempDir;
-
-use self::archive::{ArchiveWriter, Manifest, STORE_ID_FILE};
-use self::contents::{Selection, unadopted_checkpoints};
 pub(super) use self::restoring::restore;
 use super::{keys_of, layers};
 use crate::diagnosis::facts::client;
@@ -40,6 +20,23 @@ use crate::files::create_with;
 use crate::output::note;
 use crate::render::Output;
 use crate::session::Session;
+use anyhow::{Context as _, Result};
+use mesh30k_api::members::MemberRow;
+use mesh30k_api::routes;
+use mesh30k_chain::account_of;
+use mesh30k_chain::database::LedgerImage;
+use mesh30k_home::config::datadir::{self, GENESIS_FILE, LEDGER_COPY_FILE};
+use mesh30k_home::config::{Config, Layers};
+use mesh30k_home::keys::identity::NodeIdentity;
+use mesh30k_home::store::Store;
+use mesh30k_ledger::query;
+use mesh30k_ledger::types::Height;
+use mesh30k_node::backup::archive::{ArchiveWriter, Manifest, STORE_ID_FILE};
+use mesh30k_node::backup::contents::{Selection, unadopted_checkpoints};
+use mesh30k_node::data_format;
+use mesh30k_platform::files::{Access, TEMPORARY_SUFFIX, spare};
+use serde_json::json;
+use tempfile::TempDir;
 
 /// Maximum number of members' addresses that a backup adds to the bootstrap list.
 const CONTACTS_MAX: usize = 32;
@@ -124,8 +121,8 @@ fn add_node(
         unadopted,
     };
 
-    selection.add_tree(archive, Path::new(""))?;
-    selection.add_replacements(archive)?;
+    selection.add_tree(archive, Path::new(""), &warn_of_omission)?;
+    selection.add_replacements(archive, warn_of_replacement)?;
     selection.add_unadopted(archive)?;
     add_store(archive, dir).context("cannot back up the tasks, runs and conversations")?;
 
@@ -137,7 +134,11 @@ fn add_node(
     )?;
 
     if let Some(me) = query::node_of_account(image.state(), &account_of(identity))? {
-        selection.add_tree(archive, &Path::new("blobs").join(me.to_string()))?;
+        selection.add_tree(
+            archive,
+            &Path::new("blobs").join(me.to_string()),
+            &warn_of_omission,
+        )?;
     }
     image.write(archive.begin_file(Path::new(LEDGER_COPY_FILE), false)?)?;
     Ok(image.height)
@@ -158,15 +159,15 @@ fn add_store(archive: &mut ArchiveWriter<impl Write>, dir: &Path) -> Result<()> 
     // The data directory may be on a full or read-only disk.
     let copy = copy_below(&dir.join(spare::DIR)).or_else(|_| copy_below(&std::env::temp_dir()))?;
 
-    let folder = Path::new(mesh30k_store::DIR);
+    let folder = Path::new(mesh30k_home::store::DIR);
     archive.add_directory(folder)?;
     for entry in fs::read_dir(copy.path().join(folder))? {
         let entry = entry?;
         archive.add_file(&folder.join(entry.file_name()), &entry.path())?;
     }
     archive.add_file(
-        Path::new(mesh30k_store::MARK_FILE),
-        &copy.path().join(mesh30k_store::MARK_FILE),
+        Path::new(mesh30k_home::store::MARK_FILE),
+        &copy.path().join(mesh30k_home::store::MARK_FILE),
     )
 }
 
@@ -210,4 +211,18 @@ fn portable(settings: Layers, members: &[MemberRow]) -> Result<String> {
         settings = settings.flag("node backup", "network.bootstrap", &contacts.join(","))?;
     }
     Ok(settings.to_text()?)
+}
+
+fn warn_of_replacement(name: &Path) {
+    note(format_args!(
+        "Warning: {} differs from its spare copy, so the backup has the copy.",
+        name.display()
+    ));
+}
+
+fn warn_of_omission(path: &Path) {
+    note(format_args!(
+        "Warning: the backup omits the link or special file {}.",
+        path.display()
+    ));
 }

@@ -8,8 +8,8 @@ use clap::{Args, Subcommand};
 use mesh30k_api::blobs::{BlobEviction, BlobPin, BlobRow, MODEL_COPIES};
 use mesh30k_api::routes;
 use mesh30k_client::ApiClient;
-use mesh30k_files::Access;
 use mesh30k_ledger::types::NodeId;
+use mesh30k_platform::files::Access;
 use mesh30k_terminal::{ByteStream, Escapes};
 use mesh30k_types::blob::BlobRef;
 

@@ -6,14 +6,14 @@ use std::path::Path;
 
 use anyhow::{Context as _, Result};
 use clap::{Args, Subcommand};
-use mesh30k_config::{Layers, NativeSettings, Origin, datadir, explain, with_setting};
-use mesh30k_files::{Access, AtomicFile};
+use mesh30k_home::config::{Layers, NativeSettings, Origin, datadir, explain, with_setting};
 use mesh30k_ledger::types::{AccountId, NetworkKind};
+use mesh30k_platform::files::{Access, AtomicFile};
+use mesh30k_terminal::read_text;
 use serde_json::json;
 
 use super::{layers, with_environment};
 use crate::exit::UsageError;
-use crate::files::read_text;
 use crate::joined::{JoinedNode, NodePlace};
 use crate::output::note;
 use crate::render::Output;
@@ -127,7 +127,7 @@ fn overwrite(file: &Path, text: &str) -> std::io::Result<()> {
         .set_permissions(fs::metadata(&target)?.permissions())?;
     next.file().write_all(text.as_bytes())?;
     next.replace()?;
-    mesh30k_files::spare::refresh(file)
+    mesh30k_platform::files::spare::refresh(file)
 }
 
 /// Fails unless a public network's node names the accounts that may run native jobs on it.

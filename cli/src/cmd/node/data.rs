@@ -7,12 +7,11 @@ use clap::Subcommand;
 use mesh30k_api::data_sets::{AddedDataSet, DataSearch, DataSet};
 use mesh30k_api::routes;
 use mesh30k_client::ClientError;
-use mesh30k_terminal::count;
+use mesh30k_terminal::{count, or_dash};
 use mesh30k_types::host_dir::DirName;
 use mesh30k_types::output::PathSample;
 use serde_json::json;
 
-use crate::output::or_dash;
 use crate::render::Output;
 use crate::session::Session;
 

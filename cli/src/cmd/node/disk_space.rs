@@ -5,7 +5,7 @@ use std::thread;
 use std::time::Duration;
 
 use anyhow::Result;
-use mesh30k_config::Config;
+use mesh30k_home::config::Config;
 
 use crate::diagnosis::facts::Disk;
 use crate::output::note;

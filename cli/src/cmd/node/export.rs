@@ -6,8 +6,8 @@ use std::path::PathBuf;
 
 use anyhow::{Context as _, Result};
 use clap::Args;
-use mesh30k_chain::export;
-use mesh30k_files::Access;
+use mesh30k_chain::database::export;
+use mesh30k_platform::files::Access;
 use serde_json::json;
 
 use super::recover::NodeArgs;

@@ -9,11 +9,11 @@ use mesh30k_api::jobs::{JobList, JobRow, JobState, StopJobs};
 use mesh30k_api::routes;
 use mesh30k_client::ApiClient;
 use mesh30k_ledger::types::SpanMs;
-use mesh30k_tasks_core::preemption::BAN_MS;
-use mesh30k_terminal::count;
+use mesh30k_tasks_core::schedule::preemption::BAN_MS;
+use mesh30k_terminal::{count, or_dash};
 
 use crate::member_names::node_name;
-use crate::output::{note, or_dash};
+use crate::output::note;
 use crate::render::Output;
 use crate::session::Session;
 use crate::units::size;

@@ -3,8 +3,8 @@
 use anyhow::Result;
 use clap::Args;
 use mesh30k_api::routes;
+use mesh30k_terminal::from_now;
 
-use crate::output::from_now;
 use crate::render::Output;
 use crate::session::Session;
 

@@ -6,13 +6,14 @@ use std::path::{self, PathBuf};
 
 use anyhow::{Context as _, Result};
 use clap::Args;
+use mesh30k_api::tokens::MCP_TOKEN_VARIABLE;
 use mesh30k_client::ApiClient;
 use mesh30k_mcp::{Directories, Machine};
+use mesh30k_terminal::read_text;
 
-use crate::files::read_text;
 use crate::output::note;
 use crate::render::Output;
-use crate::session::{MCP_TOKEN_VARIABLE, Session};
+use crate::session::Session;
 
 const TOKEN_FILE_BYTES_MAX: u64 = 4_096;
 

@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 use anyhow::{Result, bail};
 use clap::{Args, Subcommand};
 use mesh30k_chain::recovery::{self, Restart, SignedRestart, SignedStatement};
-use mesh30k_config::Config;
+use mesh30k_home::config::Config;
 use mesh30k_ledger::types::{NodeId, TimeMs};
 use mesh30k_node::data_format;
 use mesh30k_runtime::clock::wall_ms;

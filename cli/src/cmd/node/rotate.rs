@@ -10,8 +10,8 @@ use std::time::Duration;
 use anyhow::{Context as _, Result, bail};
 use mesh30k_api::status::{Duty, DutyRow, DutyState, Status};
 use mesh30k_client::{ApiClient, ClientError};
-use mesh30k_config::Config;
-use mesh30k_keys::identity::NodeIdentity;
+use mesh30k_home::config::Config;
+use mesh30k_home::keys::identity::NodeIdentity;
 use mesh30k_ledger::keys::PublicKey;
 use serde::Serialize;
 

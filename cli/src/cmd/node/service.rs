@@ -12,7 +12,9 @@ use std::{env, fs};
 use anyhow::{Context as _, Result, bail, ensure};
 use clap::{Args, ValueEnum};
 use mesh30k_client::{ApiClient, Liveness, REQUEST_TIMEOUT};
-use mesh30k_config::Layers;
+use mesh30k_home::config::Layers;
+use mesh30k_home::config::datadir::NETWORK_FILE;
+use mesh30k_terminal::sentence;
 use rustix::process::geteuid;
 use serde_json::{Value, json};
 
@@ -24,8 +26,8 @@ use crate::claim;
 use crate::exit::UsageError;
 use crate::files::{read_if_present, replace};
 use crate::joined::JoinedNode;
-use crate::node_dir::{NETWORK_FILE, NodeDir};
-use crate::output::{note, sentence};
+use crate::node_dir::NodeDir;
+use crate::output::note;
 use crate::render::Output;
 
 /// The variables that the service gets from this process.

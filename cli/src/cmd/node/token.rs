@@ -9,14 +9,13 @@ use mesh30k_api::tasks::Prefer;
 use mesh30k_api::tokens::{CallSettings, JobRights, TokenAnswer, TokenRequest};
 use mesh30k_client::ApiClient;
 use mesh30k_ledger::types::{Purpose, Uftns};
-use mesh30k_terminal::count;
+use mesh30k_terminal::{count, or_dash};
 use mesh30k_types::agent_name::AgentName;
 
-use crate::cmd::task::payer::note_unattested;
 use crate::cmd::task::quantity::parse_bytes;
+use crate::cmd::task::request::payer::note_unattested;
 use crate::cmd::task::request::prefer_parser;
 use crate::joined::JoinedNode;
-use crate::output::or_dash;
 use crate::render::Output;
 use crate::session::{SavedToken, Session};
 use crate::units;

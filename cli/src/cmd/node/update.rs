@@ -12,6 +12,7 @@ use std::time::Duration;
 
 use anyhow::{Context as _, Result, anyhow, bail};
 use clap::Args;
+use mesh30k_client::fetch::{fetch, fetch_text};
 use mesh30k_ledger::types::TimeMs;
 use mesh30k_runtime::clock::wall_ms;
 use minisign_verify::PublicKey;
@@ -21,7 +22,6 @@ use serde::Serialize;
 use self::release::{ARCHIVE, PACKAGE, Release};
 use self::swap::Swap;
 use crate::exit::UsageError;
-use crate::fetch::{fetch, fetch_text};
 use crate::output::note;
 use crate::render::Output;
 

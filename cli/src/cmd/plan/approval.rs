@@ -11,19 +11,19 @@ use mesh30k_ledger::types::Uftns;
 use mesh30k_plans_core::api::{ApproveRequest, PlanDetail, PlanRow, StartRequest};
 use mesh30k_plans_core::parameter::bind;
 use mesh30k_plans_core::schedule;
+use mesh30k_terminal::utc;
 
 use super::arguments::{RunArguments, required_options};
 use super::follower::Follower;
 use super::plan_file::{PlanFile, SNAPSHOT_TIMEOUT};
 use super::report::{self, Purpose};
 use super::select::{Selection, abbreviated};
-use crate::cmd::task::payer;
+use crate::cmd::task::request::payer;
 use crate::confirm::is_confirmed;
 use crate::exit::{RefusedError, UsageError};
 use crate::output::note;
 use crate::render::{Output, emit};
 use crate::session::Session;
-use crate::units::utc;
 use crate::when::Span;
 
 /// Arguments of `plan simulate`.

@@ -13,12 +13,12 @@ use mesh30k_api::routes;
 use mesh30k_api::search::{AgentSearch, DescribedRow, SEARCH_ROWS_MAX};
 use mesh30k_client::{ApiClient, bypass_proxy_if_local};
 use mesh30k_ledger::types::{NodeId, Skill, Uftns};
+use mesh30k_models_core::calls::{AUTO, Completion};
 use mesh30k_plans_core::api::{PlanDetail, PlanRequest, RunState};
 use mesh30k_plans_core::draft::{
     Brief, DescribedAgent, Drafter, FailedRun, GivenFile, Next, REPAIRS_MAX, quote,
 };
 use mesh30k_plans_core::syntax::Plan;
-use mesh30k_tasks_core::models::{AUTO, Completion};
 use mesh30k_types::failure::{Failure, FailureCode};
 use serde_json::{Value, json};
 

@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use anyhow::{Context as _, Result};
 use mesh30k_api::routes;
 use mesh30k_plans_core::api::{FileState, PlanRow, RunDetail, RunRow, RunState, StepModel};
+use mesh30k_terminal::{or_dash, utc};
 use serde_json::json;
 
 use super::changes::{held_writes, preview};
@@ -12,10 +13,9 @@ use super::follower::{bill, located};
 use super::page::Page;
 use super::select::{Selection, abbreviated, is_scheduled};
 use super::{questions, report};
-use crate::output::or_dash;
 use crate::render::Output;
 use crate::session::Session;
-use crate::units::{price, utc};
+use crate::units::price;
 
 /// Number of finished runs that are listed without `--all`.
 const FINISHED_RUNS_MAX: usize = 10;

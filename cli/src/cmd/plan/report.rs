@@ -8,17 +8,17 @@ use std::io::{self, Read as _};
 use std::path::{Path, PathBuf};
 
 use anyhow::{Result, ensure};
-use mesh30k_files::confined::{ConfinedDir, Entry, Rules};
 use mesh30k_ledger::features::carbon::ESTIMATE_METHOD;
 use mesh30k_ledger::types::{SpanMs, Uftns};
 use mesh30k_plans_core::api::{Disclosure, Estimate, FileWrite, InputRow, PlanDetail, Simulation};
 use mesh30k_plans_core::parameter::PlanParameter;
 use mesh30k_plans_core::types::Type;
-use mesh30k_terminal::count;
+use mesh30k_platform::files::confined::{ConfinedDir, Entry, Rules};
+use mesh30k_terminal::{count, utc};
 
 use super::page::Page;
 use super::select::abbreviated;
-use crate::units::{carbon, price, size, utc};
+use crate::units::{carbon, price, size};
 
 /// Maximum size of a proposed file that is shown, in bytes.
 const FILE_BYTES_MAX: u64 = 256 << 10;

@@ -11,9 +11,9 @@ use std::path::PathBuf;
 use anyhow::{Context as _, Result};
 use mesh30k_client::ClientError;
 use mesh30k_client::models::ChatAnswer;
-use mesh30k_files::journal::{Format, Journal};
 use mesh30k_ledger::types::Hash;
 use mesh30k_models::RequestBody;
+use mesh30k_platform::files::journal::{Format, Journal};
 use mesh30k_terminal::count;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
@@ -167,7 +167,7 @@ impl<T: Serialize + DeserializeOwned> Batch<T> {
     /// Deletes the journal, so that the next run asks every question again.
     pub(crate) fn finish(self) -> Result<()> {
         self.journal.delete()?;
-        Ok(mesh30k_files::remove(&self.lock.1)?)
+        Ok(mesh30k_platform::files::remove(&self.lock.1)?)
     }
 }
 

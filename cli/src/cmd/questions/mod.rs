@@ -20,12 +20,12 @@ use mesh30k_client::models::ChatAnswer;
 use mesh30k_client::{ApiClient, ClientError};
 use mesh30k_ledger::types::{Purpose, Uftns};
 use mesh30k_models::RequestBody;
-use mesh30k_tasks_core::models::{ModelAddress, Owners, is_virtual, virtual_model};
+use mesh30k_models_core::calls::{ModelAddress, Owners, is_virtual, virtual_model};
 use mesh30k_tasks_core::spec::Prefer;
 use mesh30k_types::failure::FailureCode;
 use serde_json::{Value, json};
 
-use crate::cmd::task::payer::note_unattested;
+use super::task::request::payer::note_unattested;
 use crate::cmd::task::request::prefer_parser;
 use crate::session::Session;
 

@@ -11,13 +11,13 @@ use anyhow::{Result, bail};
 use mesh30k_api::models::{ModelRow, agent_name_of};
 use mesh30k_api::routes;
 use mesh30k_client::ClientError;
+use mesh30k_client::operators::operator_accounts;
 use mesh30k_ledger::types::{ChainId, Skill};
 use mesh30k_types::agent_name::AgentName;
 
 use super::Pool;
 use crate::exit::UsageError;
 use crate::output::note;
-use crate::published::operator_accounts;
 
 /// Maximum number of servers that an error suggests.
 const SUGGESTED_MAX: usize = 3;

@@ -3,6 +3,23 @@
 //!
 //! The node protects each result from eviction until it is acknowledged here, so a full disk loses
 //! nothing. Files are synced first, so neither does a power loss.
+//!
+//! The submodules download outputs, choose where they go, and print live output and progress.
+
+pub(super) mod archive;
+pub(super) mod collector;
+pub(super) mod destination;
+pub(super) mod ended_parts;
+pub(super) mod failures;
+pub(super) mod group;
+mod labels;
+pub(super) mod live;
+mod live_group;
+mod local_time;
+pub(super) mod output_dir;
+pub(super) mod progress;
+mod provenance;
+pub(super) mod streams;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, Read};
@@ -12,24 +29,23 @@ use anyhow::{Result, anyhow, bail};
 use mesh30k_api::tasks::{PartRow, RESULTS_PAGE_MAX, TaskSpec, TaskState, TaskStatus};
 use mesh30k_client::{ApiClient, ClientError};
 use mesh30k_ledger::types::Hash;
-use mesh30k_terminal::count;
+use mesh30k_terminal::{count, sentence};
 use mesh30k_types::output::{Exit, Omission, OutputIndex, PathSample};
 
-use super::archive::{Archive, is_gone};
-use super::destination::{Destination, results_dir};
-use super::ended_parts::EndedParts;
-use super::failures::{Failures, Tail};
-use super::group;
+use self::archive::{Archive, is_gone};
+use self::destination::{Destination, results_dir};
+use self::ended_parts::EndedParts;
+use self::failures::{Failures, Tail};
+use self::live::LivePart;
+use self::live_group::LiveGroup;
+use self::local_time::local_time;
+use self::output_dir::{Consent, Ending, Origin, OutputDir, Producer, Remedy};
+use self::streams::{ClosedStdout, LocalStreams};
 use super::limits::HigherLimits;
-use super::live::LivePart;
-use super::live_group::LiveGroup;
-use super::local_time::local_time;
-use super::output_dir::{Consent, Ending, Origin, OutputDir, Producer, Remedy};
 use super::reconnect::retrying;
 use super::report;
-use super::streams::{ClosedStdout, LocalStreams};
 use crate::member_names::with_names;
-use crate::output::{note, sentence};
+use crate::output::note;
 use crate::render::{Output, emit};
 use crate::session::Session;
 

@@ -34,7 +34,7 @@ use serde_json::json;
 use self::editable::Editable;
 use self::files::{EnvironmentFile, PYPROJECT, UV_LOCK, VENV};
 use self::installed::{Prefix, python_version};
-use super::tree::{Mounts, repository_top};
+use super::input::tree::{Mounts, repository_top};
 use crate::output::note;
 use crate::render::Output;
 use crate::session::Session;

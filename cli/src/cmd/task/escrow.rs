@@ -6,10 +6,10 @@ use clap::Subcommand;
 use mesh30k_api::routes;
 use mesh30k_ledger::operation::{EscrowCancel, Operation};
 use mesh30k_ledger::types::EscrowId;
+use mesh30k_terminal::utc;
 
 use crate::render::Output;
 use crate::session::{NODE_KEY, Session};
-use crate::units::utc;
 
 /// Show or cancel the escrow of a payment.
 #[derive(Subcommand)]

@@ -11,13 +11,13 @@ use mesh30k_api::tasks::{
     FileParams, FileSource, FilesParams, PartFileChunk, PartFiles, TaskStatus,
 };
 use mesh30k_client::ApiClient;
-use mesh30k_files::project::ProjectCheck;
 use mesh30k_ledger::types::{Hash, visible};
+use mesh30k_platform::files::project::ProjectCheck;
 use mesh30k_types::output::LogStream;
 
-use super::output_dir::{Ending, Names, Origin, OutputDir, Producer, Remedy};
-use super::streams::LocalStreams;
-use super::tree::job_path;
+use super::delivery::output_dir::{Ending, Names, Origin, OutputDir, Producer, Remedy};
+use super::delivery::streams::LocalStreams;
+use super::input::tree::job_path;
 use super::{TaskId, report};
 use crate::output::note;
 use crate::render::{Output, require_text};

@@ -26,6 +26,7 @@ use mesh30k_platform::sockets::{client_uid, tcp_tables};
 use mesh30k_runtime::clock::monotonic;
 use mesh30k_runtime::open_files;
 use mesh30k_tasks::tunnels::frames;
+use mesh30k_terminal::sentence;
 use mesh30k_types::connectivity::{Frame, Target};
 use parking_lot::Mutex;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
@@ -36,7 +37,7 @@ use tokio::time::{Instant, timeout_at};
 use self::browser::{Entrance, HEAD_BYTES_MAX, Verdict};
 use super::RunningPart;
 use super::reconnect::{is_outage, retrying};
-use crate::output::{note, sentence};
+use crate::output::note;
 use crate::render::Output;
 use crate::session::Session;
 

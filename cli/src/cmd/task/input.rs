@@ -1,4 +1,15 @@
 //! A task's input: stores stdin, a file or a directory in the node, as one or more parts.
+//!
+//! The submodules find the program, the parts and the local files that the command line names.
+
+pub(super) mod array;
+mod each;
+pub(super) mod hazards;
+pub(crate) mod source;
+mod stdin;
+mod table;
+pub(super) mod template;
+pub(super) mod tree;
 
 use std::collections::BTreeSet;
 use std::fs::File;
@@ -17,12 +28,12 @@ use mesh30k_client::{ApiClient, ClientError};
 use mesh30k_tasks::split::{Format, Splitter};
 use mesh30k_types::blob::BlobRef;
 
-use super::array::Array;
-use super::hazards::Draft;
-use super::source::{Kind, Restriction};
-use super::table::Table;
-use super::template::{CommandLine, Placeholder, Values};
-use super::{each, quantity, stdin};
+use self::array::Array;
+use self::hazards::Draft;
+use self::source::{Kind, Restriction};
+use self::table::Table;
+use self::template::{CommandLine, Placeholder, Values};
+use super::quantity;
 use crate::output::note;
 
 const PART_BYTES_DEFAULT: u64 = 8 << 20;

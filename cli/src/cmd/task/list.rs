@@ -10,15 +10,15 @@ use mesh30k_client::in_parallel;
 use mesh30k_client::via::TASKS_MAX;
 use mesh30k_ledger::types::{Hash, TimeMs};
 use mesh30k_runtime::clock::wall_ms;
-use mesh30k_terminal::{count, grouped};
+use mesh30k_terminal::{count, from_now, grouped, or_dash};
 use mesh30k_types::agent_name::AgentName;
 
-use super::progress::failed_once;
+use super::delivery::progress::failed_once;
 use super::report::{program, state};
 use super::request::one_of;
 use super::via;
 use crate::member_names::MemberNames;
-use crate::output::{from_now, note, or_dash};
+use crate::output::note;
 use crate::progress::time_left;
 use crate::render::Output;
 use crate::session::Session;

@@ -14,12 +14,12 @@ use mesh30k_ledger::types::NodeId;
 use mesh30k_types::output::LogStream;
 use serde_json::{Value, json};
 
-use super::archive::{Archive, is_gone};
-use super::ended_parts::EndedParts;
-use super::live::LivePart;
+use super::delivery::archive::{Archive, is_gone};
+use super::delivery::ended_parts::EndedParts;
+use super::delivery::live::LivePart;
+use super::delivery::streams::{ClosedStdout, write_stdout};
 use super::reconnect::retrying;
 use super::report::part_label;
-use super::streams::{ClosedStdout, write_stdout};
 use crate::member_names::{node_name, with_names};
 use crate::output::note;
 use crate::render::{Output, emit_line, program_stdout};

@@ -4,9 +4,10 @@ use anyhow::Result;
 use mesh30k_api::tasks::TaskFilter;
 use mesh30k_client::ApiClient;
 use mesh30k_runtime::clock::monotonic;
+use mesh30k_terminal::sentence;
 
 use super::report::is_paying;
-use crate::output::{note, sentence};
+use crate::output::note;
 use crate::session::Session;
 
 /// Maximum time to wait, so that a halted ledger does not block the command.

@@ -12,10 +12,10 @@ use mesh30k_terminal::count;
 use mesh30k_types::failure::FailureCode;
 use serde_json::{Value, json};
 
-use super::archive::{Archive, is_gone};
-use super::destination::results_dir;
-use super::ended_parts::EndedParts;
-use super::group;
+use super::delivery::archive::{Archive, is_gone};
+use super::delivery::destination::results_dir;
+use super::delivery::ended_parts::EndedParts;
+use super::delivery::group;
 use crate::member_names::node_name;
 use crate::render::{Output, emit};
 use crate::session::Session;

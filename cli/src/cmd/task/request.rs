@@ -1,5 +1,11 @@
 //! The arguments of `mesh30k run`, and their translation into a task.
 
+mod after;
+mod host_paths;
+pub(super) mod image;
+pub(super) mod job_args;
+pub(crate) mod payer;
+
 use std::fs;
 use std::path::{self, Path, PathBuf};
 
@@ -13,15 +19,15 @@ use mesh30k_client::ApiClient;
 use mesh30k_ledger::types::{NodeId, Purpose, Uftns};
 use serde::de::DeserializeOwned;
 
-use super::array::Array;
+use self::job_args::JobArgs;
+use super::delivery::output_dir::{Consent, OutputDir};
 use super::forward::{Listeners, PortMapping};
-use super::input::{Division, Input};
-use super::job_args::JobArgs;
-use super::output_dir::{Consent, OutputDir};
-use super::source::{Kind, Restriction, Source, native_hint};
-use super::template::{CommandLine, Placeholder};
-use super::tree::{MountArg, Mounts, PartFiles, Search};
-use super::{after, hazards, host_paths, payer, via};
+use super::input::array::Array;
+use super::input::source::{Kind, Restriction, Source, native_hint};
+use super::input::template::{CommandLine, Placeholder};
+use super::input::tree::{MountArg, Mounts, PartFiles, Search};
+use super::input::{Division, Input, hazards};
+use super::via;
 use crate::output::note;
 use crate::session::Session;
 use crate::when::Span;

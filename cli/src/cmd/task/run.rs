@@ -12,16 +12,16 @@ use mesh30k_api::tasks::{Program, TaskSpec, TaskState, TaskStatus};
 use mesh30k_client::{ApiClient, ClientError};
 use mesh30k_ledger::types::Hash;
 use mesh30k_platform::process::is_hangup_ignored;
+use mesh30k_terminal::sentence;
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use signal_hook::consts::{SIGHUP, SIGINT, SIGTERM};
 use signal_hook::iterator::Signals;
 
-use super::delivery::Delivery;
-use super::report;
+use super::delivery::streams::ClosedStdout;
+use super::delivery::{Delivery, collector};
+use super::input::source::missing_agent_hint;
 use super::request::Prepared;
-use super::source::missing_agent_hint;
-use super::streams::ClosedStdout;
-use super::{collector, forward};
+use super::{forward, report};
 use crate::exit::{ExitCode, ProgramExit};
 use crate::member_names::with_names;
 use crate::output::{self, note};
@@ -209,7 +209,7 @@ pub(super) fn detach(client: &ApiClient, task: &TaskStatus) -> Result<u8> {
     match save_in_background(client, task) {
         // Without `--out`, the task may well have no files.
         Err(error) if task.output_dir.is_none() => {
-            note(format_args!("warning: {}", output::sentence(&error)))
+            note(format_args!("warning: {}", sentence(&error)))
         }
         handed_over => handed_over?,
     }

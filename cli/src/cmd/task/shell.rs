@@ -22,8 +22,8 @@ use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::mpsc;
 
 use super::RunningPart;
+use super::delivery::streams::LocalStreams;
 use super::reconnect::is_outage;
-use super::streams::LocalStreams;
 use crate::exit::ExitCode;
 use crate::output::note;
 use crate::render::require_text;

@@ -15,15 +15,15 @@ use mesh30k_client::{ApiClient, in_parallel};
 use mesh30k_ledger::features::carbon::ESTIMATE_METHOD;
 use mesh30k_ledger::types::{SpanMs, TimeMs};
 use mesh30k_runtime::clock::wall_ms;
-use mesh30k_terminal::{count, grouped, millis, percent};
+use mesh30k_terminal::{count, from_now, grouped, millis, or_dash, percent, utc};
 use mesh30k_types::native::ResourceRequest;
 
-use super::failures::Tail;
+use super::delivery::failures::Tail;
+use super::delivery::{group, progress};
 use super::limits::HigherLimits;
 use super::report::{self, is_free, part_label};
-use super::{TaskId, group, progress, via};
+use super::{TaskId, via};
 use crate::member_names::MemberNames;
-use crate::output::{from_now, or_dash};
 use crate::progress::time_left;
 use crate::render::Output;
 use crate::session::Session;
@@ -195,7 +195,7 @@ impl TaskView {
                 "submitted",
                 Some(format!(
                     "{} ({})",
-                    units::utc(task.created),
+                    utc(task.created),
                     from_now(self.now, task.created)
                 )),
             ),

@@ -18,8 +18,8 @@ use mesh30k_types::blob::check_path;
 use mesh30k_types::output::{INDEX_BYTES_MAX, OutputIndex};
 use serde::Serialize;
 
-use super::archive::copy_exact;
-use super::output_dir::{Ending, Names, Origin, OutputDir, Producer, Remedy};
+use super::delivery::archive::copy_exact;
+use super::delivery::output_dir::{Ending, Names, Origin, OutputDir, Producer, Remedy};
 use crate::render::Output;
 
 /// The directory of the archive that mirrors the workflow's.

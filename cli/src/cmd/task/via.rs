@@ -10,9 +10,9 @@ use mesh30k_api::routes;
 use mesh30k_api::tasks::TaskStatus;
 use mesh30k_client::via::Via;
 use mesh30k_client::{ApiClient, ClientError, in_parallel};
-use mesh30k_config::running::data_home;
-use mesh30k_files::if_present;
+use mesh30k_home::config::running::data_home;
 use mesh30k_ledger::types::{Hash, NodeId};
+use mesh30k_platform::files::if_present;
 
 use crate::output::note;
 use crate::session::Session;
@@ -33,7 +33,7 @@ pub(super) fn choose(
     }
 
     let home = session.home_node()?;
-    let own = super::payer::node_id(&home)?;
+    let own = super::request::payer::node_id(&home)?;
     let mut chosen = named;
     for prefix in after {
         let (client, task) = find(session, prefix)?;

@@ -6,10 +6,9 @@ use anyhow::Result;
 use mesh30k_client::wallet::WalletError;
 use mesh30k_ledger::operation::{BatchTransfer, Operation, TransferItem};
 use mesh30k_ledger::types::Uftns;
+use mesh30k_terminal::{or_dash, read_text, sentence};
 
 use crate::exit::UsageError;
-use crate::files::read_text;
-use crate::output::or_dash;
 use crate::payments::{self, BadLines, Payment};
 use crate::render::{Output, emit};
 use crate::session::Session;
@@ -69,7 +68,7 @@ fn resolve(session: &Session, payments: &[Payment]) -> Result<Vec<TransferItem>,
                 to,
                 amount: *amount,
             }),
-            Err(error) => bad_lines.add(*line, crate::output::sentence(&error)),
+            Err(error) => bad_lines.add(*line, sentence(&error)),
         }
     }
     if bad_lines.is_empty() {

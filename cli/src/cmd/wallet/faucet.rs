@@ -3,8 +3,9 @@
 use anyhow::Result;
 use clap::Args;
 use mesh30k_ledger::operation::{ClaimFaucet, Operation};
+use mesh30k_terminal::or_dash;
 
-use crate::output::{note, or_dash};
+use crate::output::note;
 use crate::render::Output;
 use crate::session::{NODE_KEY, Session};
 

@@ -5,9 +5,8 @@ use mesh30k_api::accounts::{HistoryPage, HistoryQuery, HistoryRow, ReleasedWork}
 use mesh30k_api::routes;
 use mesh30k_ledger::movement::Reason;
 use mesh30k_ledger::types::{AccountId, Height, Uftns};
-use mesh30k_terminal::count;
+use mesh30k_terminal::{count, or_dash};
 
-use crate::output::or_dash;
 use crate::render::Output;
 use crate::session::{Names, Session};
 

@@ -5,13 +5,13 @@ mod rotate;
 
 use anyhow::Result;
 use clap::Subcommand;
-use mesh30k_keys::keystore::{KeyEntry, KeyKind};
+use mesh30k_home::keys::keystore::{KeyEntry, KeyKind};
 use mesh30k_ledger::key_policy::KeyPolicy;
 use mesh30k_ledger::keys::PublicKey;
+use mesh30k_terminal::or_dash;
 use serde::Serialize;
 use serde_json::json;
 
-use crate::output::or_dash;
 use crate::render::Output;
 use crate::session::{NODE_KEY, Session};
 

@@ -3,6 +3,8 @@
 
 use std::path::{Path, PathBuf};
 
+use anyhow::{Context as _, Result, bail, ensure};
+use clap::Args;
 use mesh30k_api::routes;
 use mesh30k_ledger::authority::Authority;
 use mesh30k_ledger::finality_proof::FinalityProof;
@@ -12,16 +14,14 @@ use mesh30k_ledger::state_receipt::{MAX_KEY_BYTES, StateReceipt};
 use mesh30k_ledger::types::{AccountId, ChainId, Epoch, Height, NodeId, TimeMs, TxId, Uftns};
 use mesh30k_ledger::validator_set_change::signers;
 use mesh30k_ledger::{export, query};
-use mesh30k_tasks_core::json::parse_untrusted;
-
-use anyhow::{Context as _, Result, bail, ensure};
-use clap::Args;
+use mesh30k_terminal::read_text;
+use mesh30k_types::json::parse_untrusted;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use serde_json::Value;
 
 use crate::exit::UsageError;
-use crate::files::{create, read_text};
+use crate::files::create;
 use crate::render::Output;
 use crate::session::{NODE_KEY, Session};
 

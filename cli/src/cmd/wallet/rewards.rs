@@ -2,10 +2,10 @@
 
 use anyhow::Result;
 use mesh30k_api::routes;
+use mesh30k_terminal::utc;
 
 use crate::render::Output;
 use crate::session::Session;
-use crate::units::utc;
 
 pub(super) fn show(session: &Session, account: &str) -> Result<Output> {
     let account = session.account(account)?;

@@ -3,19 +3,18 @@
 mod evidence;
 mod prove;
 
+use anyhow::Result;
+use clap::{Args, Subcommand};
 use mesh30k_api::routes;
 use mesh30k_api::stakes::{AccountPage, Owner, StakeAnswer, StakeRow};
 use mesh30k_ledger::features::staking::StakeRole;
 use mesh30k_ledger::operation::{Bond, Operation, Unbond};
 use mesh30k_ledger::types::{AccountId, TimeMs, Uftns};
+use mesh30k_terminal::{or_dash, utc};
 
-use crate::output::or_dash;
 use crate::render::Output;
 use crate::session::{NODE_KEY, Session};
-use crate::units::utc;
 use crate::when::Span;
-use anyhow::Result;
-use clap::{Args, Subcommand};
 
 /// Maximum number of result pages to fetch.
 const PAGES_MAX: usize = 20;

@@ -7,16 +7,17 @@ use anyhow::{Context as _, Result, ensure};
 use clap::{Args, Subcommand};
 use mesh30k_client::transaction_file::{FILE_BYTES_MAX, Fate, FileError, TransactionFile};
 use mesh30k_client::wallet::WalletError;
-use mesh30k_keys::keystore::KeyKind;
+use mesh30k_home::keys::keystore::KeyKind;
 use mesh30k_ledger::types::TimeMs;
 use mesh30k_runtime::clock::wall_ms;
+use mesh30k_terminal::{or_dash, read_text, sentence};
 use serde_json::{Value, json};
 
 use crate::cmd::freeze;
 use crate::confirm::is_confirmed;
 use crate::exit::{RefusedError, UsageError};
-use crate::files::{read_text, replace};
-use crate::output::{note, or_dash, sentence};
+use crate::files::replace;
+use crate::output::note;
 use crate::render::Output;
 use crate::session::{FINAL_TIMEOUT, NODE_KEY, Session};
 

@@ -29,6 +29,7 @@
 mod endpoint;
 mod lookup;
 
+use mesh30k_agents_core::{LeaseId, Tool};
 use mesh30k_arrival_core::event::EventId;
 use mesh30k_ledger::features::policy::Denial;
 use mesh30k_ledger::genesis::Genesis;
@@ -38,7 +39,6 @@ use mesh30k_ledger::state_receipt::StateReceipt;
 use mesh30k_ledger::types::{AccountId, EscrowId, Hash, ProposalId, Scope, TxId};
 use mesh30k_plans_core::api as plans;
 use mesh30k_plans_core::catalog::Catalog;
-use mesh30k_tasks_core::attached::{LeaseId, Tool};
 use mesh30k_types::agent_name::AgentName;
 use mesh30k_types::blob::BlobRef;
 use mesh30k_types::connectivity::Target;

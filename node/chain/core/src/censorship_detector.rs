@@ -4,6 +4,8 @@
 //! long the leader delays the chain. The delay is charged to the validator and not to the term, so
 //! a new term does not clear it.
 
+pub(crate) mod complaint_tally;
+
 use std::collections::BTreeMap;
 
 use mesh30k_backoff::Backoff;

@@ -37,88 +37,65 @@
 //!   validator.
 #![cfg_attr(test, allow(clippy::unwrap_used, clippy::expect_used, clippy::panic))]
 
-mod admission_digest;
-mod app;
 mod block_time;
-mod branch;
-mod catch_up;
-mod censorship_check;
 mod censorship_detector;
-mod chunk_plan;
-mod complaint_tally;
-mod core;
-mod export;
 mod fence;
-mod fork_choice;
-mod hub_poller;
-mod member_list_acks;
-mod member_rates;
+mod members;
 mod mempool;
-mod next_nonces;
 mod nonces;
-mod offers;
-mod order;
-mod pending_removals;
-mod rebroadcast_timer;
 mod recovery;
-mod recovery_follower;
-mod resend_schedule;
 mod restart;
 mod share;
 mod signature_cache;
-mod snapshot;
 mod span;
-mod speed_tests;
-mod state_cache;
-mod state_quota;
 mod store;
+mod sync;
 mod validator;
-mod watchdog;
 
-pub use admission_digest::{admission_digest, undo_admission};
-pub use app::{Hooks, LedgerApp, SharedCore, Worker};
 pub use block_time::{MAX_ORDER_AHEAD_MS, WrongBlockTime};
-pub use branch::{Branch, BranchPoint, BranchStatus, proves_fork};
-pub use catch_up::{BlockRequest, CatchUp};
-pub use censorship_check::CensorshipCheck;
 pub use censorship_detector::{CENSORSHIP_TIMEOUT_MS, CHECK_INTERVAL_MS};
-pub use chunk_plan::{
-    ChunkOutcome, ChunkPlan, ChunkRequest, DueRequests, FAILURES_MAX, IN_FLIGHT_MAX, LATE_MS,
-    PER_SOURCE_MAX, SOURCES_MAX,
-};
-pub use core::{AgreementMessage, Applied, Core, Finalized, StorageFailed};
-pub use export::{ExportError, MAX_EXPORT_LINE_BYTES};
 pub use fence::{Fence, FenceExit, FenceSurvey, FenceWatch, listen_ms};
-pub use fork_choice::{ForkChoice, ForkVerdict, InvitedBranch, PeerBranch};
-pub use hub_poller::{HubPoller, LONG_POLL_MS, POLL_TIMEOUT_MS, PollOutcome};
-pub use member_list_acks::MemberListAcks;
-pub use member_rates::MemberRates;
+pub use members::admission_digest::{admission_digest, undo_admission};
+pub use members::member_list_acks::MemberListAcks;
+pub use members::pending_removals::PendingRemovals;
+pub use mempool::member_rates::MemberRates;
+pub use mempool::rebroadcast_timer::RebroadcastTimer;
+pub use mempool::resend_schedule::{Recipients, ResendSchedule};
+pub use mempool::state_quota::{Claim, STATE_SHARE_BYTES, StateQuota};
 pub use mempool::{Mempool, MempoolError, PendingTransaction, VALIDITY_MAX_MS};
 pub use nonces::{AccountView, Fate, InFlight, NonceAllocator};
-pub use offers::{ASKED_MAX, GATHER_MS, NextStep, Offer, Offers, RETRY_MS, TRIES_MAX};
-pub use order::order;
-pub use pending_removals::PendingRemovals;
-pub use rebroadcast_timer::RebroadcastTimer;
+pub use recovery::branch::{Branch, BranchPoint, BranchStatus, proves_fork};
+pub use recovery::follower::{
+    ApplySetChangeError, RecoveryFollower, ValidatorSetProof, ValidatorSetProofError,
+};
+pub use recovery::fork_choice::{ForkChoice, ForkVerdict, InvitedBranch, PeerBranch};
 pub use recovery::{
     ApplyRestartError, RecoverAloneError, StatementError, apply_restart, check_restart,
     check_statement, is_sole_authority, make_statement, recover_alone,
 };
-pub use recovery_follower::{
-    ApplySetChangeError, RecoveryFollower, ValidatorSetProof, ValidatorSetProofError,
-};
-pub use resend_schedule::{Recipients, ResendSchedule};
 pub use restart::{
     Restart, RestartContext, RestartRefused, SignedRestart, SignedStatement, Statement, TailBlock,
     needs_new_chain, statements_needed,
 };
 pub use share::Share;
 pub use signature_cache::SignatureCache;
-pub use snapshot::{SnapshotFailed, SnapshotView};
 pub use span::{block_span, transaction_span};
-pub use speed_tests::{SpeedTests, untrusted_lag_ms};
-pub use state_quota::{Claim, STATE_SHARE_BYTES, StateQuota};
 pub use store::account_history::{AccountHistory, AccountHistoryRow, HistoryCursor};
 pub use store::carbon::CarbonRange;
+pub use store::export::{ExportError, MAX_EXPORT_LINE_BYTES};
 pub use store::{FinalBlock, LedgerStore, StoredBlock};
+pub use sync::chunk_plan::{
+    ChunkOutcome, ChunkPlan, ChunkRequest, DueRequests, FAILURES_MAX, IN_FLIGHT_MAX, LATE_MS,
+    PER_SOURCE_MAX, SOURCES_MAX,
+};
+pub use sync::hub_poller::{HubPoller, LONG_POLL_MS, POLL_TIMEOUT_MS, PollOutcome};
+pub use sync::offers::{ASKED_MAX, GATHER_MS, NextStep, Offer, Offers, RETRY_MS, TRIES_MAX};
+pub use sync::snapshot::{SnapshotFailed, SnapshotView};
+pub use sync::speed_tests::{SpeedTests, untrusted_lag_ms};
+pub use validator::app::{Hooks, LedgerApp, SharedCore, Worker};
+pub use validator::catch_up::{BlockRequest, CatchUp};
+pub use validator::censorship_check::CensorshipCheck;
+pub use validator::core::{AgreementMessage, Applied, Core, Finalized, StorageFailed};
+pub use validator::order::order;
+pub use validator::watchdog::{Watchdog, run_watchdog};
 pub use validator::{Effect, Proposal, Validator};
-pub use watchdog::{Watchdog, run_watchdog};

@@ -3,10 +3,18 @@
 //! The pool does no I/O. It is bounded in total and per account, and orders each account's
 //! transactions by nonce. It rejects transactions that cannot be paid for or included soon. When it
 //! is full, it evicts those with the lowest priority.
+//!
+//! The submodules also limit each member's transactions, and decide when a transaction is sent
+//! again.
 
 mod account_queue;
 pub(crate) mod candidates;
+pub(crate) mod member_rates;
+pub(crate) mod next_nonces;
+pub(crate) mod rebroadcast_timer;
 mod refusal;
+pub(crate) mod resend_schedule;
+pub(crate) mod state_quota;
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};

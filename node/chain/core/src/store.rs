@@ -5,12 +5,14 @@ pub(crate) mod account_history;
 mod candidate;
 pub(crate) mod carbon;
 mod copy;
+pub(crate) mod export;
 mod history;
 mod index;
 mod pruning;
 mod recovery;
 mod set_changes;
 mod sign_log;
+mod state_cache;
 mod undo;
 
 use std::sync::atomic::AtomicI64;
@@ -34,8 +36,8 @@ use mesh30k_ledger::types::{Height, TxId};
 use mesh30k_ledger::validator_set_change::{ValidatorSetChange, VotedSetChange};
 use parking_lot::{RwLock, RwLockReadGuard};
 
+use self::state_cache::{RECORDS_BYTES, StateCache};
 use crate::restart::{SignedRestart, SignedStatement};
-use crate::state_cache::{RECORDS_BYTES, StateCache};
 use index::index_entries;
 use set_changes::put_set_change;
 use undo::Undo;

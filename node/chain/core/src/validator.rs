@@ -4,6 +4,15 @@
 //! [`Validator::propose`] on the leader, and passes the block to [`crate::order()`]. Every
 //! validator calls [`Validator::next_effect`], which signs the votes and stores the final blocks
 //! that [`crate::Core`] has queued.
+//!
+//! The submodules order blocks through Raft, execute them, and watch the leader.
+
+pub(crate) mod app;
+pub(crate) mod catch_up;
+pub(crate) mod censorship_check;
+pub(crate) mod core;
+pub(crate) mod order;
+pub(crate) mod watchdog;
 
 use std::sync::Arc;
 
@@ -25,11 +34,11 @@ use mesh30k_ledger::types::{Height, NodeId, Scope, TimeMs};
 use parking_lot::Mutex;
 use tracing::{debug, debug_span};
 
-use crate::app::SharedCore;
+use self::app::SharedCore;
+use self::core::{Finalized, StorageFailed, Timing};
 use crate::block_time::proposed_time;
-use crate::core::{Finalized, StorageFailed, Timing};
 use crate::mempool::Mempool;
-use crate::next_nonces::with_next_nonces;
+use crate::mempool::next_nonces::with_next_nonces;
 use crate::signature_cache::SignatureCache;
 
 /// A side effect that the caller must perform after the validator has executed an action.

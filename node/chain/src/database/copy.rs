@@ -7,20 +7,20 @@ use std::sync::mpsc::sync_channel;
 use std::time::Duration;
 
 use mesh30k_chain_core::LedgerStore;
-use mesh30k_config::datadir::LEDGER_COPY_FILE;
 use mesh30k_consensus::storage::StoreError;
-use mesh30k_files::{Access, AtomicFile, if_present, spare};
-use mesh30k_keys::keystore::{SealedError, SealedReader, SealedWriter};
+use mesh30k_home::config::datadir::LEDGER_COPY_FILE;
+use mesh30k_home::keys::keystore::{SealedError, SealedReader, SealedWriter};
 use mesh30k_ledger::codec::decode;
 use mesh30k_ledger::query;
 use mesh30k_ledger::state::{StateError, StateRead};
 use mesh30k_ledger::types::Height;
+use mesh30k_platform::files::{Access, AtomicFile, if_present, spare};
 use mesh30k_runtime::shared_tick;
 use parking_lot::Mutex;
 
 use super::error::DatabaseError;
-use crate::fencing;
 use crate::handle::LedgerHandle;
+use crate::recovery::fencing;
 
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// Interval at which a node without a copy checks whether it needs one.

@@ -6,7 +6,7 @@ use std::path::PathBuf;
 use mesh30k_consensus::finality::SignLogError;
 use mesh30k_consensus::raft::LogError;
 use mesh30k_consensus::storage::StoreError;
-use mesh30k_keys::keystore::SealedError;
+use mesh30k_home::keys::keystore::SealedError;
 use mesh30k_ledger::state::StateError;
 
 /// Why the database cannot be opened, copied or rebuilt.

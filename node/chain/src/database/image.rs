@@ -5,8 +5,8 @@ use std::path::Path;
 use std::sync::Arc;
 
 use mesh30k_chain_core::LedgerStore;
-use mesh30k_config::datadir::LEDGER_COPY_FILE;
 use mesh30k_consensus::storage::{KvStore, RocksMemory, RocksStore, StoreError};
+use mesh30k_home::config::datadir::LEDGER_COPY_FILE;
 use mesh30k_ledger::state::StateRead;
 use mesh30k_ledger::types::Height;
 

@@ -8,7 +8,7 @@ use mesh30k_consensus::finality::{SignLog, SignLogError, SignLogExpectation};
 use mesh30k_consensus::group::GroupId;
 use mesh30k_consensus::raft::{Durability, RaftLog};
 use mesh30k_consensus::storage::{KvStore, ScanLimit, StoreError, Table};
-use mesh30k_keys::identity::NodeIdentity;
+use mesh30k_home::keys::identity::NodeIdentity;
 use mesh30k_ledger::finality::Phase;
 use mesh30k_ledger::query;
 use mesh30k_ledger::state::StateError;

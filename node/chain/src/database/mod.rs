@@ -5,9 +5,13 @@
 //! procedure: [`open`] finds the database unusable or older than the copy, rebuilds it from the
 //! copy, and fences the node (ADR 0060). A node of a public network that has no copy downloads the
 //! ledger again.
+//!
+//! [`disk`] watches the free space, and [`export`] copies the ledger out and in.
 
 mod copy;
+pub mod disk;
 mod error;
+pub mod export;
 mod image;
 mod inspect;
 mod opening;

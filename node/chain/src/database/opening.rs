@@ -5,13 +5,13 @@ use std::path::Path;
 use std::sync::Arc;
 
 use mesh30k_chain_core::{Fence, LedgerStore};
-use mesh30k_config::datadir::{DataDir, LEDGER_COPY_FILE, ONLY_MEMBER_MARKER};
 use mesh30k_consensus::storage::{KvStore, RocksMemory, RocksStore, StoreError};
-use mesh30k_files::if_present;
-use mesh30k_keys::identity::NodeIdentity;
+use mesh30k_home::config::datadir::{DataDir, LEDGER_COPY_FILE, ONLY_MEMBER_MARKER};
+use mesh30k_home::keys::identity::NodeIdentity;
 use mesh30k_ledger::genesis::Genesis;
 use mesh30k_ledger::query;
 use mesh30k_ledger::types::{Epoch, Height, NetworkKind};
+use mesh30k_platform::files::if_present;
 use mesh30k_runtime::losses;
 use mesh30k_runtime::supervise::end_process;
 

@@ -4,8 +4,8 @@ use std::path::Path;
 use std::{fs, io};
 
 use mesh30k_consensus::finality::Evidence;
-use mesh30k_files::Access;
 use mesh30k_ledger::types::TimeMs;
+use mesh30k_platform::files::Access;
 use serde::{Deserialize, Serialize};
 
 use super::pool::EvidencePool;
@@ -26,7 +26,7 @@ pub(crate) fn write(path: &Path, entries: &EvidencePool) -> io::Result<()> {
             evidence_hex: hex::encode(kept.evidence.encode()),
         })
         .collect();
-    mesh30k_files::replace(path, &serde_json::to_vec_pretty(&saved)?, Access::Shared)
+    mesh30k_platform::files::replace(path, &serde_json::to_vec_pretty(&saved)?, Access::Shared)
 }
 
 /// Reads the stored evidence. Returns an empty list if the file does not exist. Undecodable entries

@@ -6,7 +6,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use mesh30k_chain::{EvidenceKind, EvidenceState};
 use mesh30k_consensus::finality::Evidence;
-use mesh30k_keys::identity::NodeIdentity;
+use mesh30k_home::keys::identity::NodeIdentity;
 use mesh30k_ledger::finality::{Header, Phase, SignedHeader, Vote};
 use mesh30k_ledger::keys::SecretKey;
 use mesh30k_ledger::query;

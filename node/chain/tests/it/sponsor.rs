@@ -1,7 +1,7 @@
 //! Sponsored transactions on a running chain.
 
 use mesh30k_chain::{SponsorAnswer, SponsorRequest};
-use mesh30k_keys::identity::NodeIdentity;
+use mesh30k_home::keys::identity::NodeIdentity;
 use mesh30k_ledger::key_policy::KeyPolicy;
 use mesh30k_ledger::keys::SecretKey;
 use mesh30k_ledger::operation::{ChangeAddresses, Operation};

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use futures::FutureExt as _;
 use futures::future::join_all;
 use mesh30k_chain::{TxStatus, WalletError};
-use mesh30k_keys::identity::NodeIdentity;
+use mesh30k_home::keys::identity::NodeIdentity;
 use mesh30k_ledger::operation::{Operation, Transfer};
 use mesh30k_ledger::query;
 use mesh30k_ledger::transaction::Transaction;

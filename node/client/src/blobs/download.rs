@@ -6,7 +6,7 @@ use std::path::Path;
 
 use mesh30k_api::blobs::BlobRow;
 use mesh30k_api::routes;
-use mesh30k_files::confined::{ConfinedDir, Rules};
+use mesh30k_platform::files::confined::{ConfinedDir, Rules};
 use mesh30k_types::blob::{
     BlobRef, TREE_BYTES_MAX, Tree, TreeEntry, TreeError, is_inner_link, new_parents,
 };

@@ -9,9 +9,9 @@ use std::io;
 use std::os::unix::fs::DirBuilderExt as _;
 use std::path::{Path, PathBuf};
 
-use mesh30k_files::Access;
 use mesh30k_ledger::transaction::Transaction;
 use mesh30k_ledger::types::{AccountId, Hash, TimeMs, TxId};
+use mesh30k_platform::files::Access;
 use serde::{Deserialize, Serialize};
 
 use super::CLOCK_SKEW_MS;
@@ -146,7 +146,7 @@ impl OpenFiles {
             valid_until,
             label,
         };
-        mesh30k_files::replace(
+        mesh30k_platform::files::replace(
             &self.path(&entry.id),
             &serde_json::to_vec(&entry)?,
             Access::Owner,

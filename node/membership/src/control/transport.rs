@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use borsh::{BorshDeserialize, BorshSerialize};
 use bytes::Bytes;
-use mesh30k_keys::host_keys::ActiveHostKey;
+use mesh30k_home::keys::host_keys::ActiveHostKey;
 use mesh30k_ledger::codec::{CodecError, decode, encode};
 use mesh30k_ledger::keys::{PublicKey, SecretKey};
 use mesh30k_ledger::signing::{ChainContext, Domain};

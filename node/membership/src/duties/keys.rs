@@ -4,7 +4,7 @@
 //! submitted.
 
 use mesh30k_api::status::{Duty, DutyRow, DutyState};
-use mesh30k_keys::host_keys::Generation;
+use mesh30k_home::keys::host_keys::Generation;
 use mesh30k_ledger::keys::PublicKey;
 use mesh30k_ledger::operation::RotateKey;
 use mesh30k_ledger::types::{AgentId, TimeMs};

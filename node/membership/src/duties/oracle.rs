@@ -7,13 +7,13 @@ use std::collections::BTreeMap;
 
 use mesh30k_api::feeds::Reading;
 use mesh30k_api::status::{Duty, DutyRow, DutyState};
-use mesh30k_grid::{DisasterAlert, GridHandle, signals};
 use mesh30k_ledger::features::carbon::FRESH_MS;
 use mesh30k_ledger::features::governance::ElectedRole;
 use mesh30k_ledger::operation::{Operation, ReportIntensity};
 use mesh30k_ledger::query;
 use mesh30k_ledger::state::{StateError, StateRead};
 use mesh30k_ledger::types::{AccountId, Disaster, Region, TimeMs, Zone};
+use mesh30k_resources::grid::{DisasterAlert, GridHandle, signals};
 
 use super::retry::RetryState;
 

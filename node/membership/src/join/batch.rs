@@ -1,6 +1,6 @@
 //! Batching of agent registrations.
 
-use mesh30k_keys::identity::NodeIdentity;
+use mesh30k_home::keys::identity::NodeIdentity;
 use mesh30k_ledger::features::topology::AgentRegistration;
 use mesh30k_ledger::operation::MAX_AGENTS_PER_BATCH;
 use mesh30k_ledger::types::{AgentClass, Capabilities};

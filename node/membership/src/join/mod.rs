@@ -27,7 +27,7 @@ use std::time::Duration;
 
 use mesh30k_backoff::{Backoff, JitteredBackoff};
 use mesh30k_chain::{LedgerHandle, SponsorAnswer, SponsorRequest, TxStatus};
-use mesh30k_keys::identity::NodeIdentity;
+use mesh30k_home::keys::identity::NodeIdentity;
 use mesh30k_ledger::features::topology::{
     AgentRegistration, MAX_ADDRESSES, NodeRegistration, PROVEN_DAYS,
 };

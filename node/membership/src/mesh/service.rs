@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use mesh30k_consensus::raft::GroupSet;
-use mesh30k_keys::host_keys::ActiveHostKey;
+use mesh30k_home::keys::host_keys::ActiveHostKey;
 use mesh30k_ledger::types::NodeId;
 use mesh30k_p2p::{AcceptError, Control, PeerId, Token, ValidationResult, peer_span};
 use mesh30k_runtime::fair_queue::FairQueue;

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use futures::future::join_all;
 use mesh30k_chain::LedgerHandle;
-use mesh30k_chain::member_recovery::UnseenMember;
+use mesh30k_chain::recovery::member_recovery::UnseenMember;
 use mesh30k_ledger::types::NodeId;
 use mesh30k_p2p::{Control, Multiaddr};
 use mesh30k_runtime::request::call;

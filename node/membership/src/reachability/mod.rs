@@ -38,7 +38,7 @@ use futures::future::join_all;
 use mesh30k_api::status::NatKind;
 use mesh30k_backoff::{Backoff, JitteredBackoff};
 use mesh30k_chain::LedgerHandle;
-use mesh30k_config::P2pSettings;
+use mesh30k_home::config::P2pSettings;
 use mesh30k_p2p::{AcceptError, Control, PeerId, PeerInfo, ip_of, port_of};
 use mesh30k_runtime::hubs::Hubs;
 use mesh30k_runtime::request::call;

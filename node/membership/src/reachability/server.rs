@@ -5,7 +5,8 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 
 use mesh30k_chain::LedgerHandle;
-use mesh30k_p2p::{Control, Inbox, Multiaddr, PeerInfo, dial_back, ip_of, port_of};
+use mesh30k_p2p::dial_back;
+use mesh30k_p2p::{Control, Inbox, Multiaddr, PeerInfo, ip_of, port_of};
 use mesh30k_runtime::inbound::decode;
 use mesh30k_runtime::request::Request as _;
 use mesh30k_runtime::{access, supervise};

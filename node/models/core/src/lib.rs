@@ -1,8 +1,14 @@
-//! The logic by which several language models give one answer. Sans-IO.
+//! The logic of language models, without I/O: calls, output checks and councils.
 //!
-//! Two weak models rarely make the same mistake, so their agreement is evidence that an answer is
-//! right. Their disagreement shows that a question needs a strong model, which a look at the prompt
-//! does not.
+//! A call must reach a suitable server, and be measured and billed while its answer streams:
+//!
+//! - [`calls`] has the requests, routing, token counting and postpaid billing.
+//! - [`checks`] has the rules that block or flag an answer, and the circuit breaker that they open.
+//! - [`sse`] parses server-sent events, both from model servers and from the node.
+//!
+//! Several models can give one answer. Two weak models rarely make the same mistake, so their
+//! agreement is evidence that an answer is right. Their disagreement shows that a question needs a
+//! strong model, which a look at the prompt does not.
 //!
 //! - [`answer`] finds the final answer in a reply, and decides whether two replies agree.
 //! - [`council`] decides which models to call, and which reply wins. A check's results choose its
@@ -28,3 +34,20 @@ pub mod council;
 mod pattern;
 pub mod review;
 pub mod score;
+
+// These modules read untrusted bytes, which must not cause a panic.
+#[cfg_attr(
+    not(test),
+    deny(clippy::arithmetic_side_effects, clippy::indexing_slicing)
+)]
+pub mod calls;
+#[cfg_attr(
+    not(test),
+    deny(clippy::arithmetic_side_effects, clippy::indexing_slicing)
+)]
+pub mod checks;
+#[cfg_attr(
+    not(test),
+    deny(clippy::arithmetic_side_effects, clippy::indexing_slicing)
+)]
+pub mod sse;

@@ -19,9 +19,9 @@ use std::os::unix::net::{UnixListener, UnixStream};
 use std::path::{Path, PathBuf};
 
 use borsh::{BorshDeserialize, BorshSerialize};
-use mesh30k_files::if_present;
 use mesh30k_ledger::codec::{decode, encode};
 use mesh30k_ledger::types::{AgentId, NodeId};
+use mesh30k_platform::files::if_present;
 use tokio::io::{AsyncRead, AsyncReadExt as _};
 
 /// The directory of the sockets, in the node's data directory.

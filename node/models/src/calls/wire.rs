@@ -3,14 +3,14 @@
 use std::time::Duration;
 
 use borsh::{BorshDeserialize, BorshSerialize};
+use mesh30k_agents_core::{Endpoint, Usage};
 use mesh30k_ledger::features::escrow::TaskReceipt;
 use mesh30k_ledger::types::{AgentId, Hash, Height, Purpose, TxId, Uftns};
+use mesh30k_models_core::calls::{Head, Load, ModelInfo};
 use mesh30k_runtime::request::DISK_TIME;
 use mesh30k_runtime::{lanes, requests};
-use mesh30k_tasks_core::attached::Usage;
-use mesh30k_tasks_core::caller::CallerKind;
-use mesh30k_tasks_core::models::{Endpoint, Head, Load, ModelInfo};
 use mesh30k_types::agent_name::AgentName;
+use mesh30k_types::caller::CallerKind;
 use mesh30k_types::failure::Failure;
 
 /// Maximum number of agents in one [`DescribeAgents`]. It keeps the response below 256 KiB.

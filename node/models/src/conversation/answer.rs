@@ -2,13 +2,13 @@
 
 use std::future::pending;
 
+use mesh30k_agents_core::{Endpoint, Usage};
 use mesh30k_api::calls::AgentAddress;
 use mesh30k_api::conversations::{
     Change, Handover, INTERRUPTED, MemberAnswer, MemberFailure, Partner, PromptSize, TurnEvent,
 };
 use mesh30k_ledger::types::{Hash, NodeId, Uftns};
-use mesh30k_tasks_core::attached::Usage;
-use mesh30k_tasks_core::models::{Endpoint, Payload};
+use mesh30k_models_core::calls::Payload;
 use serde_json::{Value, json};
 use tokio::sync::mpsc;
 

@@ -6,9 +6,9 @@ use futures::future::BoxFuture;
 use mesh30k_api::calls::AgentAddress;
 use mesh30k_api::conversations::{Change, ConversationRow, Partner};
 use mesh30k_ledger::types::{Hash, NodeId, Uftns};
-use mesh30k_tasks_core::caller::Caller;
-use mesh30k_tasks_core::models::{ModelAddress, is_virtual};
+use mesh30k_models_core::calls::{ModelAddress, is_virtual};
 use mesh30k_types::agent_name::AgentName;
+use mesh30k_types::caller::Caller;
 
 use super::budget::Budget;
 use super::error::ConversationError;

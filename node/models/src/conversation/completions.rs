@@ -4,9 +4,9 @@
 //! Each member's answer is one choice, whose index is the member's.
 
 use futures::{StreamExt as _, stream};
+use mesh30k_agents_core::Endpoint;
 use mesh30k_api::conversations::{INTERRUPTED, MemberAnswer, TurnEvent, TurnRequest};
 use mesh30k_runtime::clock;
-use mesh30k_tasks_core::models::Endpoint;
 use mesh30k_types::agent_name::AgentName;
 use serde_json::{Map, Value, json};
 use tokio::sync::oneshot;

@@ -3,7 +3,7 @@
 use std::io;
 use std::sync::Arc;
 
-use mesh30k_store::StoreError;
+use mesh30k_home::store::StoreError;
 use mesh30k_types::failure::Failure;
 
 /// Why a request about a conversation was refused. Each variant has a complete message.

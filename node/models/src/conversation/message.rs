@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use mesh30k_tasks_core::json::parse_untrusted;
+use mesh30k_types::json::parse_untrusted;
 use serde_json::{Value, json};
 
 use super::error::ConversationError;

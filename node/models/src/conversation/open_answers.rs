@@ -5,9 +5,9 @@
 
 use std::sync::Arc;
 
+use mesh30k_home::tokens::TokenId;
 use mesh30k_runtime::budget::{BudgetPermit, Exhausted, KeyedBudget};
-use mesh30k_tasks_core::caller::Payer;
-use mesh30k_tokens::TokenId;
+use mesh30k_types::caller::Payer;
 
 use super::error::ConversationError;
 

@@ -6,9 +6,9 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use mesh30k_tasks_core::caller::Payer;
-use mesh30k_tokens::TokenId;
+use mesh30k_home::tokens::TokenId;
 use mesh30k_types::agent_name::AgentName;
+use mesh30k_types::caller::Payer;
 use parking_lot::Mutex;
 
 use super::error::ConversationError;

@@ -5,8 +5,8 @@ use mesh30k_api::conversations::{
     TranscriptEntry,
 };
 use mesh30k_ledger::types::{Hash, TimeMs, Uftns};
-use mesh30k_tasks_core::caller::Caller;
 use mesh30k_types::agent_name::AgentName;
+use mesh30k_types::caller::Caller;
 use serde_json::Value;
 
 use super::budget::Budget;

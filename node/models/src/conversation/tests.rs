@@ -1,11 +1,11 @@
 //! Properties of the pure part, with simulated models.
 
+use mesh30k_agents_core::Usage;
 use mesh30k_api::conversations::{
     Change, Handover, INTERRUPTED, MemberAnswer, Partner, PromptSize, TranscriptEntry,
 };
 use mesh30k_ledger::types::{NodeId, TimeMs, Uftns};
-use mesh30k_tasks_core::attached::Usage;
-use mesh30k_tasks_core::caller::Caller;
+use mesh30k_types::caller::Caller;
 use proptest::collection::vec;
 use proptest::prelude::*;
 use serde_json::{Value, json};

@@ -19,8 +19,8 @@ use futures::stream::FuturesUnordered;
 use futures::{FutureExt as _, StreamExt as _};
 use mesh30k_api::models::ModelBill;
 use mesh30k_api::sources::{Source, SourceState, Sources};
+use mesh30k_models_core::calls::{COUNCIL, virtual_model};
 use mesh30k_models_core::council::{Action, Council, DRAFTS, Duty, Ending, Outcome, Verdict};
-use mesh30k_tasks_core::models::{COUNCIL, virtual_model};
 use tokio::sync::watch;
 use tokio::time::{Instant, timeout_at};
 

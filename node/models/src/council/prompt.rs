@@ -1,14 +1,15 @@
 //! The client's request to a council: the request of each call, and how to read its reply.
 
 use axum::http::StatusCode;
+use mesh30k_agents_core::Endpoint;
 use mesh30k_api::sources::{EMPTY_ANSWER, SourceState};
 use mesh30k_ledger::types::Hash;
 use mesh30k_models_core::answer::{FinalAnswer, MARK_INSTRUCTION, Question, names_a_marker};
-use mesh30k_models_core::council::{Duty, Ending, Mode, merge_instruction};
-use mesh30k_tasks_core::json::parse_untrusted;
-use mesh30k_tasks_core::models::{
-    COUNCIL, Completion, Endpoint, RequestNeeds, ToolCall, estimate_prompt_tokens,
+use mesh30k_models_core::calls::{
+    COUNCIL, Completion, RequestNeeds, ToolCall, estimate_prompt_tokens,
 };
+use mesh30k_models_core::council::{Duty, Ending, Mode, merge_instruction};
+use mesh30k_types::json::parse_untrusted;
 use serde_json::{Value, json};
 
 use crate::{OpenAiError, Request, RequestBody};
@@ -304,7 +305,7 @@ fn instruct(body: &mut RequestBody, endpoint: Endpoint, instruction: &str) {
 
 #[cfg(test)]
 mod tests {
-    use mesh30k_tasks_core::caller::Caller;
+    use mesh30k_types::caller::Caller;
 
     use super::*;
 

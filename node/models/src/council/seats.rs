@@ -6,8 +6,8 @@ use std::cmp::Reverse;
 use mesh30k_api::models::ModelRow;
 use mesh30k_api::scores::{Score, results};
 use mesh30k_api::sources::{CheckedOutcome, Source, SourceState};
+use mesh30k_models_core::calls::{Fit, RequestNeeds};
 use mesh30k_models_core::council::{Mode, Outcome, Panel, choose, track_record};
-use mesh30k_tasks_core::models::{Fit, RequestNeeds};
 use mesh30k_types::agent_name::AgentName;
 
 use crate::OpenAiError;

@@ -7,9 +7,9 @@ use std::sync::Arc;
 use mesh30k_ledger::query;
 use mesh30k_ledger::state::{StateError, StateRead};
 use mesh30k_ledger::types::{AccountId, Hash, Height, TimeMs};
+use mesh30k_models_core::calls::{RESTART_WAIT_MS, agent_name_of};
 use mesh30k_runtime::clock::monotonic;
 use mesh30k_tasks::Services;
-use mesh30k_tasks_core::models::{RESTART_WAIT_MS, agent_name_of};
 use mesh30k_types::agent_name::AgentName;
 use parking_lot::Mutex;
 

@@ -5,7 +5,7 @@
 
 use std::io::{self, BufReader, ErrorKind, Read, Take};
 
-use mesh30k_tasks_core::models::ModelKind;
+use mesh30k_models_core::calls::ModelKind;
 
 /// A header with a vocabulary of 260,000 tokens has about 15 MiB.
 const HEADER_BYTES_MAX: u64 = 128 << 20;

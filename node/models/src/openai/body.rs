@@ -3,8 +3,8 @@
 use std::fmt;
 
 use axum::http::StatusCode;
-use mesh30k_tasks_core::json::{error_text, parse_untrusted};
-use mesh30k_tasks_core::models::read_form;
+use mesh30k_models_core::calls::read_form;
+use mesh30k_types::json::{error_text, parse_untrusted};
 use serde::de::{DeserializeOwned, Deserializer, MapAccess, Visitor};
 use serde::{Deserialize, Serialize, Serializer};
 use serde_json::Value;

@@ -4,8 +4,8 @@
 use std::sync::Arc;
 
 use axum::http::StatusCode;
-use mesh30k_tasks::attached::RequesterChecks;
-use mesh30k_tasks_core::checks::Output;
+use mesh30k_agents::RequesterChecks;
+use mesh30k_models_core::checks::Output;
 use parking_lot::Mutex;
 use serde_json::Value;
 

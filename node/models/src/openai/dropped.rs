@@ -9,7 +9,7 @@ use std::convert::Infallible;
 
 use axum::http::HeaderValue;
 use axum::response::{IntoResponseParts, ResponseParts};
-use mesh30k_tasks_core::models::{is_optional_field, is_optional_tool};
+use mesh30k_models_core::calls::{is_optional_field, is_optional_tool};
 
 use super::body::RequestBody;
 
@@ -99,7 +99,8 @@ impl IntoResponseParts for Dropped {
 #[cfg(test)]
 mod tests {
     use axum::response::IntoResponse as _;
-    use mesh30k_tasks_core::models::{Endpoint, check_request};
+    use mesh30k_agents_core::Endpoint;
+    use mesh30k_models_core::calls::check_request;
 
     use super::*;
 

@@ -2,10 +2,11 @@
 
 use axum::http::{StatusCode, header};
 use axum::response::{IntoResponse, Response};
-use mesh30k_tasks_core::json::parse_untrusted;
-use mesh30k_tasks_core::models::{Endpoint, Refusal, Vendor};
-use mesh30k_tasks_core::sse::Event;
+use mesh30k_agents_core::{Endpoint, Vendor};
+use mesh30k_models_core::calls::Refusal;
+use mesh30k_models_core::sse::Event;
 use mesh30k_types::failure::{Failure, FailureCode};
+use mesh30k_types::json::parse_untrusted;
 use serde_json::{Value, json};
 
 /// A model server's error that is not in the OpenAI format is truncated to this many characters.

@@ -8,9 +8,10 @@ use axum::http::{HeaderMap, HeaderValue, StatusCode, header};
 use axum::response::{AppendHeaders, IntoResponse as _, Response};
 use futures::future::{self, BoxFuture};
 use futures::{FutureExt as _, Stream, StreamExt as _, stream};
+use mesh30k_agents_core::Endpoint;
 use mesh30k_ledger::types::Hash;
-use mesh30k_tasks_core::models::{
-    AUTO, COUNCIL, Endpoint, Format, ModelAddress, ModelInfo, agent_name_of, virtual_model,
+use mesh30k_models_core::calls::{
+    AUTO, COUNCIL, Format, ModelAddress, ModelInfo, agent_name_of, virtual_model,
 };
 use serde_json::{Value, json};
 use tokio::time::timeout;
@@ -339,7 +340,7 @@ async fn next_text(
 
 #[cfg(test)]
 mod tests {
-    use mesh30k_tasks_core::sse::Event;
+    use mesh30k_models_core::sse::Event;
 
     use super::*;
 

@@ -9,8 +9,8 @@ use axum::http::{HeaderValue, StatusCode};
 use bytes::Bytes;
 use hashlink::LruCache;
 use mesh30k_ledger::types::Hash;
-use mesh30k_tasks_core::caller::Payer;
-use mesh30k_tasks_core::models::Format;
+use mesh30k_models_core::calls::Format;
+use mesh30k_types::caller::Payer;
 use parking_lot::Mutex;
 
 use super::error::OpenAiError;

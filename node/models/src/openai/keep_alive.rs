@@ -8,7 +8,7 @@
 use std::time::Duration;
 
 use axum::http::HeaderMap;
-use mesh30k_tasks_core::models::Endpoint;
+use mesh30k_agents_core::Endpoint;
 
 /// The longest silence in a stream whose status has been sent.
 pub(super) const INTERVAL: Duration = Duration::from_secs(2);

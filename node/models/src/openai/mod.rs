@@ -16,8 +16,9 @@ mod reply;
 mod request;
 
 use futures::future;
+use mesh30k_agents_core::Endpoint;
 use mesh30k_ledger::types::TimeMs;
-use mesh30k_tasks_core::models::{COUNCIL, Endpoint, virtual_model};
+use mesh30k_models_core::calls::{COUNCIL, virtual_model};
 use mesh30k_types::failure::{Failure, FailureCode};
 use serde_json::json;
 

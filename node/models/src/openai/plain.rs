@@ -2,11 +2,10 @@
 
 use std::sync::atomic::{AtomicU64, Ordering};
 
+use mesh30k_agents_core::{Endpoint, Usage};
 use mesh30k_ledger::types::Hash;
+use mesh30k_models_core::sse::Event;
 use mesh30k_runtime::clock::wall_ms;
-use mesh30k_tasks_core::attached::Usage;
-use mesh30k_tasks_core::models::Endpoint;
-use mesh30k_tasks_core::sse::Event;
 use serde_json::{Value, json};
 
 use super::request::Request;
@@ -233,8 +232,8 @@ impl PlainText {
 
 #[cfg(test)]
 mod tests {
-    use mesh30k_tasks_core::caller::Caller;
-    use mesh30k_tasks_core::models::Payload;
+    use mesh30k_models_core::calls::Payload;
+    use mesh30k_types::caller::Caller;
     use proptest::prelude::*;
 
     use super::*;

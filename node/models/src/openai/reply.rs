@@ -6,16 +6,16 @@ use axum::http::StatusCode;
 use futures::future::BoxFuture;
 use futures::stream::BoxStream;
 use futures::{FutureExt as _, StreamExt as _};
+use mesh30k_agents_core::{Endpoint, Product, Usage};
 use mesh30k_api::models::ModelBill;
 use mesh30k_api::sources::Sources;
-use mesh30k_tasks::call_log::CallEntry;
-use mesh30k_tasks_core::attached::Usage;
-use mesh30k_tasks_core::checks::Output;
-use mesh30k_tasks_core::json::{error_text, parse_untrusted};
-use mesh30k_tasks_core::models::{
-    ANSWER_BYTES_MAX, COUNCIL, Completion, Ending, Endpoint, Format, Head, Payload, Product,
+use mesh30k_models_core::calls::{
+    ANSWER_BYTES_MAX, COUNCIL, Completion, Ending, Format, Head, Payload,
 };
-use mesh30k_tasks_core::sse::{Event, EventParser};
+use mesh30k_models_core::checks::Output;
+use mesh30k_models_core::sse::{Event, EventParser};
+use mesh30k_tasks::call_log::CallEntry;
+use mesh30k_types::json::{error_text, parse_untrusted};
 use serde::{Deserialize as _, Serialize};
 use serde_json::{Map, Value};
 

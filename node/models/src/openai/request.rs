@@ -1,11 +1,12 @@
 //! A request to a model.
 
+use mesh30k_agents_core::Endpoint;
 use mesh30k_api::models::ModelBill;
 use mesh30k_api::tokens::CallSettings;
 use mesh30k_ledger::types::{Hash, Uftns};
-use mesh30k_tasks_core::caller::Caller;
-use mesh30k_tasks_core::models::{Endpoint, check_request};
+use mesh30k_models_core::calls::check_request;
 use mesh30k_tasks_core::spec::MAX_COST_DEFAULT;
+use mesh30k_types::caller::Caller;
 use serde::de::DeserializeOwned;
 use serde_json::Value;
 use tokio::sync::watch;

@@ -11,12 +11,12 @@ use std::process::Stdio;
 use std::time::Duration;
 use std::{fs, io};
 
-use mesh30k_files::if_present;
+use mesh30k_agents::own_command::{own_command, wait_for_exit};
 use mesh30k_ledger::types::TimeMs;
+use mesh30k_platform::files::if_present;
 use mesh30k_runtime::private_file::{self, FileError};
 use mesh30k_runtime::shared_tick;
 use mesh30k_runtime::supervise::spawn_restarted;
-use mesh30k_tasks::own_command::{own_command, wait_for_exit};
 use mesh30k_tasks::{blocking, now};
 use mesh30k_types::agent_name::AgentName;
 use serde::{Deserialize, Serialize};

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 
 use mesh30k_api::scores::{Score, ScoreRow};
 use mesh30k_ledger::types::{Hash, NodeId};
-use mesh30k_tasks_core::models::agent_name_of;
+use mesh30k_models_core::calls::agent_name_of;
 use mesh30k_types::agent_name::AgentName;
 
 /// A server that a call could use.

@@ -7,11 +7,11 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use mesh30k_agents_core::{Endpoint, Offer};
+use mesh30k_models_core::calls::{ModelKind, RequestNeeds, check_request};
 use mesh30k_runtime::supervise::spawn;
 use mesh30k_tasks::blocking;
-use mesh30k_tasks_core::attached::Offer;
-use mesh30k_tasks_core::json::parse_untrusted;
-use mesh30k_tasks_core::models::{Endpoint, ModelKind, RequestNeeds, check_request};
+use mesh30k_types::json::parse_untrusted;
 use parking_lot::Mutex;
 use serde_json::{Value, json};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
@@ -240,8 +240,8 @@ fn demand(endpoint: Endpoint, request: &Value) -> Demand {
 
 #[cfg(test)]
 mod tests {
+    use mesh30k_agents_core::OfferKind;
     use mesh30k_ledger::types::Hash;
-    use mesh30k_tasks_core::attached::OfferKind;
     use tokio::time::timeout;
 
     use super::*;

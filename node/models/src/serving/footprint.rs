@@ -3,7 +3,7 @@
 
 use std::path::Path;
 
-use mesh30k_tasks_core::models::ModelKind;
+use mesh30k_models_core::calls::ModelKind;
 use mesh30k_types::failure::Failure;
 
 use super::llama::Llama;

@@ -8,9 +8,9 @@ use std::time::Duration;
 
 use futures::FutureExt as _;
 use mesh30k_ledger::types::{SpanMs, TimeMs};
+use mesh30k_models_core::calls::{ModelKind, ModelState};
 use mesh30k_runtime::clock::monotonic;
 use mesh30k_tasks::{GpuNeed, ModelNeeds, ModelReservation, Pressure, blocking};
-use mesh30k_tasks_core::models::{ModelKind, ModelState};
 use mesh30k_types::failure::{Failure, FailureCode};
 use tokio::sync::Notify;
 use tokio::time::{sleep, timeout};

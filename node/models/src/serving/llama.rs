@@ -9,9 +9,9 @@ use std::os::unix::process::CommandExt as _;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
+use mesh30k_models_core::calls::ModelKind;
 use mesh30k_native::{Grants, SocketCall, SocketSource};
 use mesh30k_runtime::supervise::die_with_parent;
-use mesh30k_tasks_core::models::ModelKind;
 use mesh30k_types::failure::Failure;
 use serde::{Deserialize, Serialize};
 

@@ -3,9 +3,9 @@
 use std::collections::VecDeque;
 use std::sync::Arc;
 
+use mesh30k_agents::one_line;
 use mesh30k_api::agents::LogRow;
 use mesh30k_ledger::types::TimeMs;
-use mesh30k_tasks::attached::one_line;
 use mesh30k_tasks::now;
 use parking_lot::Mutex;
 

@@ -2,11 +2,11 @@
 
 use std::sync::Arc;
 
+use mesh30k_agents::Attached;
 use mesh30k_api::work::ModelReport;
 use mesh30k_ledger::types::AgentId;
+use mesh30k_models_core::calls::ModelState;
 use mesh30k_runtime::clock::monotonic;
-use mesh30k_tasks::attached::Attached;
-use mesh30k_tasks_core::models::ModelState;
 use mesh30k_types::agent_name::AgentName;
 use mesh30k_types::failure::Failure;
 use tokio::sync::{Notify, watch};

@@ -6,10 +6,10 @@
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
+use mesh30k_agents_core::AllowList;
 use mesh30k_ledger::types::{Hash, Uftns};
+use mesh30k_models_core::calls::ModelKind;
 use mesh30k_runtime::private_file::{self, FileError};
-use mesh30k_tasks_core::attached::AllowList;
-use mesh30k_tasks_core::models::ModelKind;
 use serde::{Deserialize, Serialize};
 
 use super::llama::Llama;

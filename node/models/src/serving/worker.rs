@@ -4,14 +4,14 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
+use mesh30k_agents::{Attached, Chunk, one_line};
+use mesh30k_agents_core::{LeaseId, Offer, WorkError};
 use mesh30k_api::work::{DoneRequest, FailRequest, LeasedCall};
 use mesh30k_ledger::types::{AgentId, Hash, SpanMs};
+use mesh30k_models_core::calls::{Head, ModelState};
 use mesh30k_runtime::clock::{monotonic, system_ms};
 use mesh30k_runtime::supervise::spawn;
-use mesh30k_tasks::attached::{Attached, Chunk, one_line};
 use mesh30k_tasks::blocking;
-use mesh30k_tasks_core::attached::{LeaseId, Offer, WorkError};
-use mesh30k_tasks_core::models::{Head, ModelState};
 use tokio::runtime::Handle;
 use tokio::time::{sleep, timeout};
 use tokio_util::sync::CancellationToken;

@@ -5,15 +5,14 @@ use std::sync::mpsc::{RecvTimeoutError, sync_channel};
 use std::thread;
 use std::time::Duration;
 
+use mesh30k_agents_core::{Endpoint, Vendor};
 use mesh30k_api::work::FailRequest;
 use mesh30k_client::bypass_proxy_if_local;
 use mesh30k_client::urls::with_scheme;
 use mesh30k_ledger::types::{SpanMs, TimeMs};
+use mesh30k_models_core::calls::{ANSWER_BYTES_MAX, AudioType, FORM_CONTENT_TYPE, Format, Head};
 use mesh30k_runtime::clock::monotonic;
-use mesh30k_tasks_core::json::parse_untrusted;
-use mesh30k_tasks_core::models::{
-    ANSWER_BYTES_MAX, AudioType, Endpoint, FORM_CONTENT_TYPE, Format, Head, Vendor,
-};
+use mesh30k_types::json::parse_untrusted;
 use parking_lot::Mutex;
 use serde_json::Value;
 use ureq::http::Response;

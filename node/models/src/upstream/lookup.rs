@@ -2,11 +2,11 @@
 
 use std::time::Duration;
 
+use mesh30k_agents::one_line;
 use mesh30k_api::models::{Endpoint, ModelKind, ModelState};
 use mesh30k_api::work::ModelReport;
 use mesh30k_client::urls::percent_encode;
-use mesh30k_tasks::attached::one_line;
-use mesh30k_tasks_core::json::parse_untrusted;
+use mesh30k_types::json::parse_untrusted;
 use serde_json::{Value, json};
 
 use super::facts::Facts;

@@ -13,14 +13,12 @@ mod text;
 
 use std::collections::BTreeMap;
 
+use mesh30k_agents_core::{Endpoint, Offer, OfferKind};
 use mesh30k_api::work::{DoneRequest, FailRequest, text_of};
 use mesh30k_ledger::types::{SpanMs, TimeMs};
+use mesh30k_models_core::calls::{Format, Head, ModelKind, Refusal, check_request, write_form};
 use mesh30k_runtime::clock::monotonic;
-use mesh30k_tasks_core::attached::{Offer, OfferKind};
-use mesh30k_tasks_core::json::{error_text, parse_untrusted};
-use mesh30k_tasks_core::models::{
-    Endpoint, Format, Head, ModelKind, Refusal, check_request, write_form,
-};
+use mesh30k_types::json::{error_text, parse_untrusted};
 use serde_json::value::{RawValue, to_raw_value};
 use serde_json::{Value, json};
 

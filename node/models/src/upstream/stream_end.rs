@@ -1,7 +1,7 @@
 //! Tells a complete stream of a model server from one that broke off.
 
-use mesh30k_tasks_core::models::{ANSWER_BYTES_MAX, Completion, Payload};
-use mesh30k_tasks_core::sse::{Event, EventParser};
+use mesh30k_models_core::calls::{ANSWER_BYTES_MAX, Completion, Payload};
+use mesh30k_models_core::sse::{Event, EventParser};
 
 /// Follows a stream to see whether it has ended.
 pub(super) struct StreamEnd {

@@ -1,9 +1,9 @@
 //! Extracts the text of a model server's answer, for calls that are text in, text out.
 
+use mesh30k_agents_core::{OUTPUT_BYTES_MAX, Usage};
 use mesh30k_api::work::FailRequest;
-use mesh30k_tasks_core::attached::{OUTPUT_BYTES_MAX, Usage};
-use mesh30k_tasks_core::models::{ANSWER_BYTES_MAX, Completion, Ending, Format, Head, Payload};
-use mesh30k_tasks_core::sse::{Event, EventParser};
+use mesh30k_models_core::calls::{ANSWER_BYTES_MAX, Completion, Ending, Format, Head, Payload};
+use mesh30k_models_core::sse::{Event, EventParser};
 
 use super::http::error_message;
 

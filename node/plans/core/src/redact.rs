@@ -3,7 +3,7 @@
 //! A plan's author can write text that looks like a secret, so redaction hides as little as
 //! possible.
 
-use mesh30k_tasks_core::checks::find_secret;
+use mesh30k_models_core::checks::find_secret;
 
 /// The text that stands in the place of a secret.
 pub const REDACTED: &str = "[redacted]";

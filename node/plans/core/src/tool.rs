@@ -6,8 +6,8 @@
 
 use std::collections::BTreeSet;
 
+use mesh30k_agents_core::Tool;
 use mesh30k_ledger::types::{Hash, is_unprintable};
-use mesh30k_tasks_core::attached::Tool;
 use serde_json::{Map, Value as Json};
 
 use crate::action::{Action, Hazard, Parameter, ToolName};

@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 use std::fmt::{self, Write};
 use std::sync::Arc;
 
-use mesh30k_tasks_core::json::parse_untrusted;
 use mesh30k_types::blob::BlobRef;
+use mesh30k_types::json::parse_untrusted;
 use serde::{Deserialize, Serialize};
 use serde_json::Value as Json;
 

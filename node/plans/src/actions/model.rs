@@ -3,20 +3,21 @@
 
 use std::sync::Arc;
 
+use mesh30k_agents_core::{Endpoint, token_price};
 use mesh30k_api::sources::{Outcome, SourceState, Sources};
 use mesh30k_ledger::query::needed_reserve;
 use mesh30k_ledger::types::{Purpose, Uftns};
 use mesh30k_models::calls::CallGroup;
 use mesh30k_models::{OpenAiError, Request, RequestBody, Summary};
+use mesh30k_models_core::calls::{AUTO, COUNCIL};
+use mesh30k_models_core::checks::{self, Check, Checks, Rule};
 use mesh30k_plans_core::action::Action;
 use mesh30k_plans_core::api::ModelSource;
 use mesh30k_plans_core::image;
 use mesh30k_plans_core::interpreter::Call;
 use mesh30k_plans_core::value::{Fields, Value};
-use mesh30k_tasks_core::caller::Caller;
-use mesh30k_tasks_core::checks::{self, Check, Checks, Rule};
-use mesh30k_tasks_core::models::{AUTO, COUNCIL, Endpoint, token_price};
 use mesh30k_tasks_core::spec::MAX_COST_DEFAULT;
+use mesh30k_types::caller::Caller;
 use mesh30k_types::failure::Failure;
 use serde_json::{Value as Json, json};
 

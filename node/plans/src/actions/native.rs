@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use mesh30k_plans_core::value::{Fields, Value};
-use mesh30k_tasks_core::caller::Caller;
 use mesh30k_tasks_core::spec::NativeProgram;
+use mesh30k_types::caller::Caller;
 use mesh30k_types::connectivity::Connectivity;
 use mesh30k_types::failure::Failure;
 use mesh30k_types::native::{Environment, EnvironmentKind, Outputs, ResourceRequest};

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::fs::File;
 use std::io::{self, BufReader, Read as _};
 
+use mesh30k_agents_core::ToolCall;
 use mesh30k_api::calls::AgentAddress;
 use mesh30k_blobs::Lease;
 use mesh30k_ledger::types::Hash;
@@ -12,7 +13,6 @@ use mesh30k_plans_core::interpreter::Call;
 use mesh30k_plans_core::redact::redact;
 use mesh30k_plans_core::value::{Fields, JSON_BYTES_MAX, Value};
 use mesh30k_sandbox::programs;
-use mesh30k_tasks_core::attached::ToolCall;
 use mesh30k_tasks_core::spec::{
     AgentQuery, PartSpec, Prefer, Program, TaskOptions, TaskSpec, WasmProgram,
 };

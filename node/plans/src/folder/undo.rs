@@ -9,9 +9,9 @@ use std::fs::File;
 use std::io::{self, Read, Seek as _, Take};
 use std::path::Path;
 
-use mesh30k_files::confined::{ConfinedDir, ConfinedError, Rules};
 use mesh30k_ledger::types::Hash;
 use mesh30k_plans_core::record::{FileChange, NetChange};
+use mesh30k_platform::files::confined::{ConfinedDir, ConfinedError, Rules};
 use mesh30k_types::blob::BlobRef;
 use mesh30k_types::failure::Failure;
 

@@ -10,9 +10,9 @@ use std::fs;
 use std::io;
 use std::path::{Path, PathBuf};
 
-use mesh30k_files::journal::{Format, Journal};
 use mesh30k_ledger::types::Hash;
 use mesh30k_plans_core::value::Value;
+use mesh30k_platform::files::journal::{Format, Journal};
 
 /// A generation is full at this size, in bytes. Its last entry may exceed it.
 const GENERATION_BYTES_MAX: u64 = 16 << 20;

@@ -10,9 +10,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use mesh30k_blobs::Lease;
+use mesh30k_home::store::StoreError;
 use mesh30k_plans_core::api::{FileState, FileWrite, FolderUpdate, RunState};
 use mesh30k_plans_core::record::{Event, FileChange, NetChange, PastEffects, RunRecord};
-use mesh30k_store::StoreError;
 use mesh30k_types::failure::Failure;
 use mesh30k_types::output::PathSample;
 use tokio::time::timeout;

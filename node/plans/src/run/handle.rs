@@ -3,12 +3,12 @@
 use std::sync::Arc;
 
 use mesh30k_blobs::Lease;
+use mesh30k_home::store::StoreError;
 use mesh30k_ledger::types::{Hash, TimeMs};
 use mesh30k_plans_core::api::{
     AnswerRequest, AuditEntry, ResumeRequest, RunDetail, RunRow, RunState,
 };
 use mesh30k_plans_core::value::Value;
-use mesh30k_store::StoreError;
 use parking_lot::Mutex;
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio_util::sync::CancellationToken;

@@ -4,10 +4,10 @@
 //! and of the entry before it. Clients get only the entries, because events contain results and
 //! therefore secrets.
 
+use mesh30k_home::store::{Batch, Log, LogReader, StoreError};
 use mesh30k_ledger::types::{Hash, TimeMs};
 use mesh30k_plans_core::api::AuditEntry;
 use mesh30k_plans_core::record::Event;
-use mesh30k_store::{Batch, Log, LogReader, StoreError};
 use serde::{Deserialize, Serialize};
 use serde_json::value::{RawValue, to_raw_value};
 
@@ -188,7 +188,7 @@ impl AuditReader {
 
 #[cfg(test)]
 mod tests {
-    use mesh30k_store::Store;
+    use mesh30k_home::store::Store;
 
     use super::*;
     use crate::run::stored_run::tests::empty_run;

@@ -2,8 +2,8 @@
 
 use std::collections::BTreeSet;
 
+use mesh30k_home::store::{Batch, Epoch, Log, Store, StoreError, Table};
 use mesh30k_ledger::types::Hash;
-use mesh30k_store::{Batch, Epoch, Log, Store, StoreError, Table};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 

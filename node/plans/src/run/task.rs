@@ -12,9 +12,9 @@ use mesh30k_plans_core::action::Action;
 use mesh30k_plans_core::interpreter::Call;
 use mesh30k_plans_core::record::{Demand, Intent};
 use mesh30k_tasks::{NewTask, Task, TaskError};
-use mesh30k_tasks_core::caller::Caller;
 use mesh30k_tasks_core::spec::{Program, TaskSpec};
 use mesh30k_tasks_core::status::{PartResult, TaskStatus};
+use mesh30k_types::caller::Caller;
 use mesh30k_types::failure::{Failure, FailureCode};
 use tokio::time::sleep;
 

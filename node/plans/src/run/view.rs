@@ -2,12 +2,12 @@
 
 use std::collections::BTreeMap;
 
+use mesh30k_home::store::{Batch, StoreError};
 use mesh30k_ledger::types::{Hash, TimeMs};
 use mesh30k_plans_core::api::{RunDetail, RunRow};
 use mesh30k_plans_core::interpreter::Observer;
 use mesh30k_plans_core::record::{RunRecord, SHOWN_MAX};
 use mesh30k_plans_core::value::Fields;
-use mesh30k_store::{Batch, StoreError};
 use serde::{Deserialize, Serialize};
 
 use super::stored_run::{Item, StoredRun};

@@ -9,13 +9,13 @@ use std::path::Path;
 use std::sync::Arc;
 
 use mesh30k_blobs::Lease;
-use mesh30k_files::project::ProjectCheck;
 use mesh30k_ledger::types::Uftns;
 use mesh30k_plans_core::expression::Expression;
 use mesh30k_plans_core::interpreter::Call;
 use mesh30k_plans_core::program::Body;
 use mesh30k_plans_core::record::{Changes, Demand, FileChange, Intent};
 use mesh30k_plans_core::value::Value;
+use mesh30k_platform::files::project::ProjectCheck;
 use mesh30k_types::blob::BlobRef;
 use mesh30k_types::failure::Failure;
 use mesh30k_types::output::PathSample;

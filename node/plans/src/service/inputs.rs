@@ -7,12 +7,12 @@ use std::io::{self, Read as _, Seek as _};
 use std::os::unix::fs::{FileExt as _, MetadataExt as _};
 
 use mesh30k_blobs::Lease;
-use mesh30k_files::confined::ConfinedDir;
 use mesh30k_ledger::types::Hash;
 use mesh30k_plans_core::api::Diagnostic;
 use mesh30k_plans_core::expression::Expression;
 use mesh30k_plans_core::program::{Body, Program, Step};
 use mesh30k_plans_core::value::Value;
+use mesh30k_platform::files::confined::ConfinedDir;
 use mesh30k_types::blob::{BlobRef, TREE_BYTES_MAX, Tree, TreeEntry};
 use mesh30k_types::failure::Failure;
 

@@ -17,14 +17,14 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use mesh30k_api::tokens::EndedPlans;
+use mesh30k_home::store::{Batch, Table};
 use mesh30k_plans_core::api::{
     ApproveRequest, InputRow, PlanDetail, PlanRow, RunRow, RunState, Simulation,
 };
 use mesh30k_plans_core::catalog::Catalog;
 use mesh30k_plans_core::value::Value;
 use mesh30k_runtime::supervise::spawn_restarted;
-use mesh30k_store::{Batch, Table};
-use mesh30k_tasks_core::caller::Caller;
+use mesh30k_types::caller::Caller;
 use tokio::sync::{Mutex, OwnedSemaphorePermit, Semaphore};
 
 use self::policy::Policy;

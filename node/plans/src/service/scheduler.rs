@@ -9,7 +9,7 @@ use mesh30k_plans_core::api::{ResumeRequest, RunRow, RunState, StartRequest};
 use mesh30k_plans_core::compile;
 use mesh30k_plans_core::schedule::{Due, run_id};
 use mesh30k_runtime::clock::monotonic;
-use mesh30k_tasks_core::caller::Caller;
+use mesh30k_types::caller::Caller;
 
 use super::store::{OUTDATED_REASON, Record};
 use super::{Plans, Shared, is_active};

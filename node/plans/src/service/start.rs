@@ -9,7 +9,7 @@ use mesh30k_plans_core::parameter::bind;
 use mesh30k_plans_core::program::Program;
 use mesh30k_plans_core::schedule::{Schedule, Timetable};
 use mesh30k_plans_core::value::Fields;
-use mesh30k_tasks_core::caller::Caller;
+use mesh30k_types::caller::Caller;
 use mesh30k_types::failure::{Failure, FailureCode};
 
 use super::inputs::{self, Place, Snapshot};

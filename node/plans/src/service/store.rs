@@ -5,12 +5,12 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::{fs, io};
 
-use mesh30k_files::{Access, TEMPORARY_SUFFIX};
 use mesh30k_ledger::types::{Hash, TimeMs, Uftns};
 use mesh30k_plans_core::action::Hazard;
 use mesh30k_plans_core::api::{Approval, PlanRow, Simulation};
 use mesh30k_plans_core::schedule::Timetable;
-use mesh30k_tasks_core::caller::Caller;
+use mesh30k_platform::files::{Access, TEMPORARY_SUFFIX};
+use mesh30k_types::caller::Caller;
 use parking_lot::{Mutex, MutexGuard};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
@@ -364,7 +364,7 @@ impl Store {
 
     fn remove(&self, records: &mut Records, hash: Hash) -> Result<(), PlanError> {
         for extension in [SIMULATION, RECORD] {
-            if let Err(error) = mesh30k_files::remove(&self.path(hash, extension))
+            if let Err(error) = mesh30k_platform::files::remove(&self.path(hash, extension))
                 && error.kind() != io::ErrorKind::NotFound
             {
                 return Err(PlanError::Unavailable(format!(
@@ -493,7 +493,8 @@ fn load<T: DeserializeOwned>(path: &Path) -> io::Result<T> {
 
 fn write(path: &Path, value: &impl Serialize) -> Result<(), PlanError> {
     let bytes = serde_json::to_vec(value).map_err(io::Error::from);
-    let written = bytes.and_then(|bytes| mesh30k_files::replace(path, &bytes, Access::Owner));
+    let written =
+        bytes.and_then(|bytes| mesh30k_platform::files::replace(path, &bytes, Access::Owner));
     written.map_err(|error| PlanError::Unavailable(format!("cannot store the plan: {error}")))
 }
 

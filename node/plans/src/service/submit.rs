@@ -11,7 +11,7 @@ use mesh30k_plans_core::compile;
 use mesh30k_plans_core::program::Program;
 use mesh30k_plans_core::schedule::Schedule;
 use mesh30k_runtime::supervise::spawn;
-use mesh30k_tasks_core::caller::Caller;
+use mesh30k_types::caller::Caller;
 use mesh30k_types::failure::Failure;
 use serde_json::json;
 

@@ -1,6 +1,7 @@
 //! Estimates the calls that a simulation never makes, from the prices and speeds that their callees
 //! advertise.
 
+use mesh30k_agents_core::token_price;
 use mesh30k_api::calls::AgentAddress;
 use mesh30k_ledger::features::carbon::carbon_ug;
 use mesh30k_ledger::types::{NodeId, Skill, Uftns};
@@ -9,7 +10,6 @@ use mesh30k_plans_core::api::Estimate;
 use mesh30k_plans_core::interpreter::Call;
 use mesh30k_plans_core::value::Value;
 use mesh30k_sandbox::energy::Energy;
-use mesh30k_tasks_core::models::token_price;
 use mesh30k_tasks_core::schedule::Candidate;
 use mesh30k_tasks_core::spec::AgentQuery;
 use mesh30k_types::failure::Failure;

@@ -8,9 +8,9 @@ use mesh30k_ledger::types::{Hash, SpanMs};
 use mesh30k_plans_core::interpreter::Call;
 use mesh30k_plans_core::value::Value;
 use mesh30k_tasks::NewTask;
-use mesh30k_tasks_core::caller::Caller;
 use mesh30k_tasks_core::spec::{Prefer, Program, TaskOptions, TaskSpec};
 use mesh30k_tasks_core::status::{PartResult, TaskState};
+use mesh30k_types::caller::Caller;
 use mesh30k_types::failure::Failure;
 
 use super::market::Part;

@@ -5,6 +5,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::join_all;
+use mesh30k_agents::checkpoints::WaitFor;
+use mesh30k_agents::{Absence, Repair, Replicator};
 use mesh30k_api::agents::AttachedRow;
 use mesh30k_api::event_log::ChangeKind;
 use mesh30k_api::heal::{HealAction, HealOutcome, HealStep};
@@ -15,8 +17,6 @@ use mesh30k_p2p::Inbox;
 use mesh30k_runtime::inbound::decode;
 use mesh30k_runtime::request::Request as _;
 use mesh30k_runtime::{access, shared_tick, supervise};
-use mesh30k_tasks::attached::{Absence, Repair, Replicator};
-use mesh30k_tasks::checkpoints::WaitFor;
 use mesh30k_types::command::{OperatorCommandError, ReplayGuard};
 use tokio::sync::Mutex;
 use tokio::time::{sleep, timeout};

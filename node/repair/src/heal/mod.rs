@@ -21,7 +21,7 @@ mod run;
 mod wire;
 
 use mesh30k_chain::LedgerHandle;
-use mesh30k_config::datadir::DataDir;
+use mesh30k_home::config::datadir::DataDir;
 use mesh30k_p2p::AcceptError;
 use mesh30k_runtime::lanes;
 use mesh30k_runtime::supervise::spawn_restarted;
@@ -30,9 +30,9 @@ use tokio_util::sync::CancellationToken;
 pub use self::host::Healer;
 pub use self::run::HealRun;
 pub use self::wire::{DryRun, HealRequest, Order};
+use mesh30k_agents::checkpoints::{REPLICA_DIR, ReplicaStore};
+use mesh30k_agents::{Attached, Replicator};
 use mesh30k_membership::mesh::MeshHandle;
-use mesh30k_tasks::attached::{Attached, Replicator};
-use mesh30k_tasks::checkpoints::{REPLICA_DIR, ReplicaStore};
 
 /// Starts agent checkpoint replication and the handler for heal commands.
 pub fn start(

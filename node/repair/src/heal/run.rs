@@ -8,6 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use futures::future::join_all;
+use mesh30k_agents::one_line;
 use mesh30k_api::event_log::ChangeKind;
 use mesh30k_api::heal::{HealAction, HealOutcome, HealReport, HealStep, is_within};
 use mesh30k_ledger::features::topology::AgentRecord;
@@ -16,7 +17,6 @@ use mesh30k_membership::mesh::MeshHandle;
 use mesh30k_membership_core::agent_state::AgentState;
 use mesh30k_p2p::RequestError;
 use mesh30k_runtime::request::{Request, call};
-use mesh30k_tasks::attached::one_line;
 use tokio::time::{sleep, timeout};
 
 use super::Healer;

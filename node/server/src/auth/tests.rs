@@ -24,7 +24,8 @@ const PROXIED: &[(&str, &str)] = &[("x-forwarded-for", "192.0.2.1")];
 
 fn auth(folder: &tempfile::TempDir) -> Auth {
     let store =
-        mesh30k_store::Store::open(&tempfile::tempdir_in(folder.path()).unwrap().keep()).unwrap();
+        mesh30k_home::store::Store::open(&tempfile::tempdir_in(folder.path()).unwrap().keep())
+            .unwrap();
     let tokens = Tokens::open(folder.path(), store, ([127, 0, 0, 1], 7400).into()).unwrap();
     Auth {
         tokens,

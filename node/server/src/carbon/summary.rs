@@ -20,9 +20,9 @@ use mesh30k_tasks::gate;
 use tokio::sync::Mutex;
 
 use super::history::{Breakdown, History, start_of};
-use crate::extract::{Params, account_list};
+use crate::http::extract::{Params, account_list};
+use crate::http::problem::ApiError;
 use crate::ledger::blocking;
-use crate::problem::ApiError;
 use crate::state::ApiState;
 
 /// Maximum number of pages of blocks that one request reads.

@@ -17,9 +17,9 @@ use mesh30k_ledger::types::{AccountId, ProposalId};
 
 use super::pages::{self, Order, Selection};
 use super::ranking::Ranking;
-use crate::extract::{Body, Params, Segment, account_list};
+use crate::http::extract::{Body, Params, Segment, account_list};
+use crate::http::problem::ApiError;
 use crate::ledger::blocking;
-use crate::problem::ApiError;
 use crate::state::ApiState;
 
 /// Number of proposals in the live stream.

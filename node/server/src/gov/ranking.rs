@@ -23,8 +23,8 @@ use mesh30k_runtime::clock;
 use mesh30k_tasks::gate;
 use tokio::sync::Mutex;
 
+use crate::http::problem::ApiError;
 use crate::ledger::blocking;
-use crate::problem::ApiError;
 
 /// Maximum number of proposals in a ranking. Newer ones enter it as older ones settle.
 const RANKED_MAX: usize = 50_000;

@@ -18,9 +18,9 @@ use mesh30k_runtime::roster::Roster;
 use mesh30k_types::time::{TimeUs, round_us};
 
 use super::cells::{self, Known};
-use crate::hub_status::hub_status;
-use crate::problem::ApiError;
+use crate::http::problem::ApiError;
 use crate::state::{ApiState, Member};
+use crate::status::hub_status::hub_status;
 use crate::{gov, ledger, status};
 
 /// Number of event log entries in each `state` message.

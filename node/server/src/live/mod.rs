@@ -27,11 +27,11 @@ use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore, watch};
 use tokio_util::sync::CancellationToken;
 
 use self::composer::Composer;
-use super::bearer::Identity;
-use super::earnings::EarningsCache;
 use super::openapi::EventStream;
-use super::problem::ApiError;
 use super::state::ApiState;
+use crate::http::bearer::Identity;
+use crate::http::problem::ApiError;
+use crate::ledger::earnings::EarningsCache;
 
 /// Maximum number of concurrent streams. Streams need their own limit, because the request guard
 /// stops counting a request once its response starts.

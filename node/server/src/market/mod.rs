@@ -17,11 +17,11 @@ use mesh30k_types::blob::BlobRef;
 
 use self::records::{by_prefix, read};
 use self::search::{AgentPrices, Search};
-use super::extract::{Body, Params, Segment};
 use super::ledger::blocking;
-use super::problem::ApiError;
 use super::routes::Routes;
 use super::state::ApiState;
+use crate::http::extract::{Body, Params, Segment};
+use crate::http::problem::ApiError;
 
 type Answer<T> = Result<Json<T>, ApiError>;
 

@@ -4,7 +4,7 @@ use mesh30k_chain::LedgerReader;
 use mesh30k_ledger::state::{StateError, StateRead};
 use mesh30k_ledger::types::Hash;
 
-use crate::problem::ApiError;
+use crate::http::problem::ApiError;
 
 /// Minimum length of an abbreviated id, in hexadecimal digits.
 const PREFIX_DIGITS_MIN: usize = 4;

@@ -12,7 +12,7 @@ use mesh30k_ledger::state::{StateError, StateRead};
 use mesh30k_ledger::types::{AccountId, Hash, Uftns};
 
 use super::records::{read, visit};
-use crate::problem::ApiError;
+use crate::http::problem::ApiError;
 
 const WORDS_MAX: usize = 8;
 /// Maximum length of the search text. A search reads it once for each listing.

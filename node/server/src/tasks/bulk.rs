@@ -6,10 +6,10 @@ use axum::extract::State;
 use mesh30k_api::tasks::{
     CancelAnswer, CancelRequest, ListParams, TASKS_PAGE_MAX, TaskFilter, TaskPage,
 };
-use mesh30k_tasks_core::caller::Caller;
+use mesh30k_types::caller::Caller;
 
 use super::{Answer, detached, history};
-use crate::extract::{Body, Params};
+use crate::http::extract::{Body, Params};
 use crate::state::ApiState;
 
 /// Maximum size of a request to cancel. It holds 30,000 full ids.

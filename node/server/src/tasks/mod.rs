@@ -3,12 +3,18 @@
 //! The owner and tokens with job rights submit and retry tasks here. Other tokens submit through
 //! `/v1/calls`. A token can read and cancel only its own tasks, because every lookup goes through
 //! [`History`].
+//!
+//! The submodules also serve this machine's jobs and data sets, and relay tasks to other members.
 
 mod bulk;
+pub(crate) mod data_sets;
+pub(crate) mod environments;
+pub(crate) mod jobs;
 mod json_array;
 mod output;
 mod parts;
 mod tunnel;
+pub(crate) mod via;
 
 use std::time::Duration;
 
@@ -26,15 +32,15 @@ use mesh30k_api::wait::Wait;
 use mesh30k_ledger::types::Skill;
 use mesh30k_runtime::supervise;
 use mesh30k_tasks::{History, NewTask, Task, TaskError, gate};
-use mesh30k_tasks_core::caller::{Caller, Payer};
+use mesh30k_types::caller::{Caller, Payer};
 use tokio::time::timeout;
 
 pub(super) use self::output::{DOWNLOADS_MAX, OutputResponse};
-use super::extract::{Body, Params, Segment};
-use super::problem::ApiError;
 use super::routes::Routes;
-use super::shares::Share;
 use super::state::ApiState;
+use crate::http::extract::{Body, Params, Segment};
+use crate::http::problem::ApiError;
+use crate::http::shares::Share;
 
 /// Maximum size of a task specification. It leaves 1.6 KiB for each of 100,000 parts; a part with a
 /// name, two arguments and a mount needs about 400 bytes. The body is read only after the token is

@@ -14,9 +14,9 @@ use tokio::fs::File;
 use tokio::io::AsyncReadExt as _;
 use tokio::sync::{Semaphore, SemaphorePermit};
 
-use crate::problem::ApiError;
+use crate::http::problem::ApiError;
+use crate::http::shares::FromDisk;
 use crate::routes::Answers;
-use crate::shares::FromDisk;
 
 const OCTET_STREAM: &str = "application/octet-stream";
 /// Maximum size of one read from the archive.

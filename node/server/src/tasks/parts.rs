@@ -13,14 +13,14 @@ use mesh30k_api::tasks::{
 };
 use mesh30k_api::wait::Wait;
 use mesh30k_tasks::{Task, TaskError, gate};
-use mesh30k_tasks_core::caller::Caller;
+use mesh30k_types::caller::Caller;
 use mesh30k_types::live_files::{FileAnswer, FileQuery};
 use tokio::time::timeout;
 
 use super::json_array::json_array;
 use super::{Answer, OutputResponse, find, history};
-use crate::extract::{Body, Params, Segment, Segments};
-use crate::problem::ApiError;
+use crate::http::extract::{Body, Params, Segment, Segments};
+use crate::http::problem::ApiError;
 use crate::state::ApiState;
 
 pub(super) async fn list(

@@ -14,14 +14,14 @@ use mesh30k_api::tasks::TunnelParams;
 use mesh30k_ledger::types::NodeId;
 use mesh30k_runtime::supervise;
 use mesh30k_tasks::Task;
-use mesh30k_tasks_core::caller::Caller;
+use mesh30k_types::caller::Caller;
 use mesh30k_types::connectivity::{Target, UPGRADE_PROTOCOL};
 use mesh30k_types::failure::{Failure, FailureCode};
 
 use super::find;
-use crate::bearer::token;
-use crate::extract::{Body, Params, Segments};
-use crate::problem::ApiError;
+use crate::http::bearer::token;
+use crate::http::extract::{Body, Params, Segments};
+use crate::http::problem::ApiError;
 use crate::state::ApiState;
 
 /// Extractor for a connection that its client wants to upgrade.

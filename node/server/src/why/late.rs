@@ -12,8 +12,8 @@ use mesh30k_arrival_core::event::{EventId, MissReason};
 use mesh30k_types::time::TimeUs;
 
 use super::{DiagnosisBuilder, count, missed};
-use crate::extract::Params;
-use crate::problem::ApiError;
+use crate::http::extract::Params;
+use crate::http::problem::ApiError;
 use crate::state::ApiState;
 use crate::status::current_status;
 

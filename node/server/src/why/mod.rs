@@ -16,10 +16,10 @@ use mesh30k_api::routes;
 use mesh30k_ledger::types::SpanMs;
 
 use self::builder::DiagnosisBuilder;
-use super::problem::ApiError;
 use super::routes::Routes;
 use super::state::ApiState;
 use super::status::current_status;
+use crate::http::problem::ApiError;
 
 pub(super) fn routes() -> Routes {
     Routes::new()

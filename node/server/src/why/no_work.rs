@@ -18,8 +18,8 @@ use mesh30k_membership_core::registry::{Breadth, Query, Record, Search};
 use mesh30k_repair::conflicts::CaseFilter;
 
 use super::{DiagnosisBuilder, blocks_readiness, count};
-use crate::extract::Params;
-use crate::problem::ApiError;
+use crate::http::extract::Params;
+use crate::http::problem::ApiError;
 use crate::state::{ApiState, Member};
 use crate::status::current_status;
 

@@ -7,8 +7,8 @@ use mesh30k_chain::TxStatus;
 use mesh30k_ledger::types::TxId;
 
 use super::{DiagnosisBuilder, blocks_finality};
-use crate::extract::Segment;
-use crate::problem::ApiError;
+use crate::http::extract::Segment;
+use crate::http::problem::ApiError;
 use crate::state::ApiState;
 use crate::status::current_status;
 

@@ -9,8 +9,8 @@ use mesh30k_ledger::types::{AccountId, Scope, TimeMs};
 use mesh30k_tasks::HostedWork;
 
 use super::{DiagnosisBuilder, blocks_readiness, count};
+use crate::http::problem::ApiError;
 use crate::ledger::blocking;
-use crate::problem::ApiError;
 use crate::state::ApiState;
 use crate::status::current_status;
 

@@ -12,10 +12,10 @@ use mesh30k_ledger::outcome::Outcome;
 use mesh30k_ledger::types::{Height, TxId};
 
 use super::{DiagnosisBuilder, blocks_finality};
-use crate::extract::Params;
 use crate::gov;
+use crate::http::extract::Params;
+use crate::http::problem::ApiError;
 use crate::ledger::blocking;
-use crate::problem::ApiError;
 use crate::state::ApiState;
 use crate::status::current_status;
 

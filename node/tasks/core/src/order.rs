@@ -3,6 +3,7 @@
 use std::borrow::Cow;
 
 use borsh::{BorshDeserialize, BorshSerialize};
+use mesh30k_agents_core::{Usage, token_price};
 use mesh30k_ledger::codec::encode;
 use mesh30k_ledger::keys::{PublicKey, SecretKey, Signature, verify};
 use mesh30k_ledger::signing::{ChainContext, Domain, signing_hash};
@@ -13,9 +14,6 @@ use mesh30k_types::blob::BlobRef;
 use mesh30k_types::checkpoint::{Checkpoint, CheckpointPolicy};
 use mesh30k_types::job::{Job, Mount};
 use mesh30k_types::native::{Environment, NativeJob};
-
-use crate::attached::Usage;
-use crate::models::token_price;
 
 /// The amount of fuel that a job's rate refers to.
 const FUEL_PER_RATE: u64 = 1_000_000_000;

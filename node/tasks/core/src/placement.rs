@@ -2,9 +2,15 @@
 //!
 //! A private mesh ranks agents by the response time and the price that their hosts report. On a
 //! public network, a host can report anything, so the requester ranks them by what it has
-//! [observed](crate::observed).
-//! [`crate::sybil::shortlist`] then chooses the candidates of the task's
+//! [observed]. [`sybil::shortlist`] then chooses the candidates of the task's
 //! [`crate::schedule::Scheduler`].
+//!
+//! [`sybil`] chooses the hosts to survey. [`observed`] and [`trust`] hold what a requester has
+//! learnt about each host.
+
+pub mod observed;
+pub mod sybil;
+pub mod trust;
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -20,7 +26,7 @@ use mesh30k_types::agent_name::AgentName;
 use mesh30k_types::failure::{Failure, FailureCode};
 use mesh30k_types::time::MeshTimeUs;
 
-use crate::observed::Observed;
+use self::observed::Observed;
 
 const PPM: u128 = 1_000_000;
 

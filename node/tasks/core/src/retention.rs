@@ -13,9 +13,9 @@ use std::fmt;
 use std::ops::Deref;
 
 use mesh30k_ledger::types::{Hash, TimeMs};
+use mesh30k_types::caller::Payer;
 
 use crate::backlog::Weight;
-use crate::caller::Payer;
 use crate::record::{Submission, TaskRecord};
 use crate::spec::TaskSpec;
 use crate::status::TaskState;

@@ -1,7 +1,11 @@
 //! The description of a task, as a client submits it.
 
+pub mod group;
+pub mod inheritance;
 mod limits;
+pub mod minimum;
 mod options;
+pub mod secrets;
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -21,10 +25,11 @@ use serde::{Deserialize, Serialize};
 
 pub use self::limits::NewLimits;
 pub use self::options::{check_mandate, check_name};
-use crate::attached::INPUT_BYTES_MAX;
-use crate::group::GROUP_PARTS_MAX;
-use crate::minimum::Minimum;
-use crate::secrets::{Secrets, TooManySecrets};
+use mesh30k_agents_core::INPUT_BYTES_MAX;
+
+use self::group::GROUP_PARTS_MAX;
+use self::minimum::Minimum;
+use self::secrets::{Secrets, TooManySecrets};
 
 /// Maximum number of parts in a task.
 pub const PARTS_MAX: usize = 100_000;
@@ -260,7 +265,7 @@ pub enum Prefer {
 impl Prefer {
     /// Returns whether a price or an intensity is within a quarter of the `best`, so that speed
     /// decides between them.
-    pub(crate) const fn is_near_best(measure: u64, best: u64) -> bool {
+    pub const fn is_near_best(measure: u64, best: u64) -> bool {
         measure <= best.saturating_add(best / 4)
     }
 }
@@ -334,7 +339,7 @@ pub enum SpecError {
 }
 
 impl TaskOptions {
-    /// Returns whether the task is a [group](crate::group).
+    /// Returns whether the task is a [group].
     pub const fn is_group(&self) -> bool {
         self.all || self.together
     }

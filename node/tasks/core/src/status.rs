@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::fmt;
 
+use mesh30k_agents_core::Usage;
 use mesh30k_ledger::features::carbon::{Footprint, IntensitySource, carbon_ug};
 use mesh30k_ledger::features::escrow::EnergyMethod;
 use mesh30k_ledger::types::{AccountId, AgentId, Hash, NodeId, TimeMs, TxId, Uftns};
@@ -14,8 +15,7 @@ use mesh30k_types::output::Exit;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use crate::attached::Usage;
-use crate::group::GroupStatus;
+use crate::spec::group::GroupStatus;
 
 /// The summary of a task or a model call. A model call and a damaged task have no parts.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
@@ -430,7 +430,8 @@ impl Bill {
         });
     }
 
-    pub(crate) fn add_footprint(&mut self, footprint: Footprint) {
+    /// Adds the energy and the emissions of one piece of work.
+    pub fn add_footprint(&mut self, footprint: Footprint) {
         let renewable_mj = footprint
             .energy_mj
             .saturating_mul(footprint.renewable_ppm.into())

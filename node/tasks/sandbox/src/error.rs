@@ -4,7 +4,7 @@ use std::fmt::Display;
 
 use borsh::{BorshDeserialize, BorshSerialize};
 use mesh30k_ledger::types::plain_line;
-use mesh30k_tasks_core::queue::Displacer;
+use mesh30k_tasks_core::host::queue::Displacer;
 use mesh30k_types::failure::Failure;
 
 /// The reason why a job has no result. A program that crashes or reaches one of the job's limits

@@ -3,10 +3,10 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use mesh30k_tasks_core::queue::{
+use mesh30k_tasks_core::host::queue::{
     Claim, Demand, Displacer, GpuState, Holding, Queue, QueueLoad, Ticket, Turn,
 };
-use mesh30k_tasks_core::reservations::Place;
+use mesh30k_tasks_core::host::reservations::Place;
 use mesh30k_types::native::{Capacity, GpuMemory};
 use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::{Notify, watch};
@@ -332,7 +332,7 @@ mod tests {
 
     use mesh30k_ledger::features::priority::SchedulingPriority;
     use mesh30k_ledger::types::{NodeId, Purpose};
-    use mesh30k_tasks_core::queue::GivingWay;
+    use mesh30k_tasks_core::host::queue::GivingWay;
 
     use super::*;
 

@@ -6,8 +6,8 @@ use std::time::Duration;
 
 use mesh30k_ledger::features::priority::SchedulingPriority;
 use mesh30k_ledger::types::Hash;
-use mesh30k_tasks_core::person::Person;
-use mesh30k_tasks_core::queue::{GivingWay, Ticket};
+use mesh30k_tasks_core::host::queue::{GivingWay, Ticket};
+use mesh30k_tasks_core::users::person::Person;
 use mesh30k_types::blob::{BlobRef, Tree};
 use mesh30k_types::job::Job;
 use mesh30k_types::output::Exit;

@@ -8,7 +8,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use mesh30k_ledger::types::Hash;
-use mesh30k_tasks_core::queue::Claim;
+use mesh30k_tasks_core::host::queue::Claim;
 use mesh30k_types::blob::Tree;
 use mesh30k_types::job::JobError;
 use mesh30k_types::native::Capacity;

@@ -6,16 +6,17 @@ use std::fs;
 use std::sync::Arc;
 use std::time::Duration;
 
+use mesh30k_agents::{Origin, Pending};
+use mesh30k_agents_core::{CallChain, Done, Offer, OfferKind, Usage, WorkError};
 use mesh30k_ledger::features::escrow::EnergyMethod;
 use mesh30k_ledger::features::priority::SchedulingPriority;
 use mesh30k_ledger::types::{AgentId, Hash, NodeId, Skill, TimeMs};
 use mesh30k_runtime::clock::monotonic_us;
 use mesh30k_sandbox::energy::Energy;
 use mesh30k_sandbox::{Grant, Pool};
-use mesh30k_tasks_core::attached::{CallChain, Done, Offer, OfferKind, Usage, WorkError};
+use mesh30k_tasks_core::host::queue::{Claim, GivingWay, QueueLoad, Ticket};
 use mesh30k_tasks_core::order::{AgentCall, RunId};
-use mesh30k_tasks_core::person::Person;
-use mesh30k_tasks_core::queue::{Claim, GivingWay, QueueLoad, Ticket};
+use mesh30k_tasks_core::users::person::Person;
 use mesh30k_types::agent_name::AgentName;
 use mesh30k_types::failure::Failure;
 use mesh30k_types::native::Capacity;
@@ -24,7 +25,6 @@ use parking_lot::Mutex;
 use tokio::time::{sleep, timeout};
 
 use super::{Archive, Executor, Finished, Inputs, RunOptions};
-use crate::attached::{self, Pending};
 use crate::running::RunningParts;
 use crate::services::{blocking, now};
 
@@ -244,7 +244,7 @@ impl Executor {
 
         let path = inputs.path(&call.input.hash)?;
         offer.input = blocking(move || fs::read(path)).await?;
-        let origin = attached::Origin::of(
+        let origin = Origin::of(
             self.services
                 .node(inputs.requester)
                 .map(|node| node.account),

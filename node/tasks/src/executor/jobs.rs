@@ -13,15 +13,15 @@ use mesh30k_runtime::clock::monotonic;
 use mesh30k_runtime::private_file::{self, FileError};
 use mesh30k_sandbox::StartGate;
 use mesh30k_tasks_core::order::{RunId, Work};
-use mesh30k_tasks_core::person::Person;
-use mesh30k_tasks_core::preemption::{BAN_MS, Bans};
+use mesh30k_tasks_core::schedule::preemption::{BAN_MS, Bans};
+use mesh30k_tasks_core::users::person::Person;
+use mesh30k_tasks_wire::RunKey;
 use mesh30k_types::failure::Failure;
 use mesh30k_types::native::Capacity;
 use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::{oneshot, watch};
 
 use super::{Access, Executor, RunOptions};
-use crate::wire::RunKey;
 
 const DRAINING_FILE: &str = "draining.json";
 /// Maximum length of a listed command, in characters.

@@ -8,6 +8,7 @@ use std::time::Duration;
 use mesh30k_ledger::types::NodeId;
 use mesh30k_native::{FileQueries, LiveFiles, Logs, Portal, Tail, Tails};
 use mesh30k_sandbox::StartGate;
+use mesh30k_tasks_wire::{LogTail, LogTails, RankRun, RunKey, RunUsage};
 use mesh30k_types::connectivity::Connectivity;
 use mesh30k_types::failure::Failure;
 use mesh30k_types::live_files::{FileAnswer, FileQuery};
@@ -16,7 +17,6 @@ use tokio::sync::{OnceCell, OwnedSemaphorePermit, Semaphore, watch};
 
 use super::Executor;
 use crate::services::blocking;
-use crate::wire::{LogTail, LogTails, RankRun, RunKey, RunUsage};
 
 /// Maximum number of stopped runs whose tails are kept. They take at most 16 MiB.
 const STOPPED_MAX: usize = 512;

@@ -7,8 +7,8 @@ use mesh30k_ledger::types::{AgentId, Capabilities, NodeId};
 use mesh30k_membership_core::heartbeat::AgentReport;
 use mesh30k_membership_core::work::{WorkCounts, WorkTotals};
 use mesh30k_runtime::clock::monotonic;
+use mesh30k_tasks_core::host::reservations::Place as _;
 use mesh30k_tasks_core::order::Work;
-use mesh30k_tasks_core::reservations::Place as _;
 use mesh30k_types::failure::{Failure, FailureCode};
 use mesh30k_types::output::Exit;
 

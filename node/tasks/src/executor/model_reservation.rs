@@ -7,8 +7,8 @@ use std::collections::BTreeMap;
 
 use mesh30k_api::jobs::JobKind;
 use mesh30k_sandbox::{Grant, StartGate};
-use mesh30k_tasks_core::person::Person;
-use mesh30k_tasks_core::queue::{Claim, GivingWay, GpuNeed, GpuState};
+use mesh30k_tasks_core::host::queue::{Claim, GivingWay, GpuNeed, GpuState};
+use mesh30k_tasks_core::users::person::Person;
 use mesh30k_types::agent_name::AgentName;
 use mesh30k_types::failure::Failure;
 use mesh30k_types::native::Capacity;

@@ -9,9 +9,9 @@ use mesh30k_ledger::codec::encode;
 use mesh30k_ledger::types::Hash;
 use mesh30k_native::{CacheLease, FileQueries, NativeRun};
 use mesh30k_sandbox::{Grant, StartGate};
+use mesh30k_tasks_core::host::queue::{Claim, GpuState};
 use mesh30k_tasks_core::order::RunId;
-use mesh30k_tasks_core::person::Person;
-use mesh30k_tasks_core::queue::{Claim, GpuState};
+use mesh30k_tasks_core::users::person::Person;
 use mesh30k_types::failure::Failure;
 use mesh30k_types::host_dir::HostDir;
 use mesh30k_types::native::{

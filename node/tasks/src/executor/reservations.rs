@@ -8,9 +8,10 @@ use mesh30k_ledger::types::{NodeId, Purpose};
 use mesh30k_runtime::clock::monotonic;
 use mesh30k_runtime::shared_tick;
 use mesh30k_sandbox::{Pool, Reserved};
-use mesh30k_tasks_core::person::Person;
-use mesh30k_tasks_core::queue::{Claim, GivingWay, Ticket};
-use mesh30k_tasks_core::reservations::{LONG_POLL_MS, Reservations};
+use mesh30k_tasks_core::host::queue::{Claim, GivingWay, Ticket};
+use mesh30k_tasks_core::host::reservations::{LONG_POLL_MS, Reservations};
+use mesh30k_tasks_core::users::person::Person;
+use mesh30k_tasks_wire::{OfferFor, Reservation, ReservationId};
 use mesh30k_types::agent_name::AgentName;
 use mesh30k_types::failure::Failure;
 use parking_lot::MutexGuard;
@@ -18,7 +19,6 @@ use tokio::time::timeout;
 
 use super::Executor;
 use super::calls::call_claim;
-use crate::wire::{OfferFor, Reservation, ReservationId};
 
 /// Maximum number of reservations of all nodes. Their polls take at most half of the concurrent
 /// requests.

@@ -6,20 +6,20 @@
 //!
 //! Load, prices, drains and freezes are not rights, and are checked elsewhere.
 
+use mesh30k_agents::check_delegate;
 use mesh30k_api::jobs::JobRow;
 use mesh30k_ledger::query;
 use mesh30k_ledger::types::{AccountId, AgentId, Hash, NodeId};
-use mesh30k_tasks_core::caller::CallerKind;
-use mesh30k_tasks_core::consent;
+use mesh30k_tasks_core::host::consent;
 use mesh30k_tasks_core::order::{Work, native_module};
-use mesh30k_tasks_core::person::Person;
-use mesh30k_tasks_core::right::Refusal;
+use mesh30k_tasks_core::users::person::Person;
+use mesh30k_tasks_core::users::right::Refusal;
 use mesh30k_types::agent_name::AgentName;
+use mesh30k_types::caller::CallerKind;
 use mesh30k_types::failure::{Failure, FailureCode};
 use mesh30k_types::host_dir::HostDir;
 
 use super::Executor;
-use crate::attached::check_delegate;
 
 /// What a job uses on its host.
 #[derive(Clone, Debug)]

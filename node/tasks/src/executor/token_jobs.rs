@@ -2,11 +2,11 @@
 //! owner's rights.
 
 use mesh30k_native::Confinement;
-use mesh30k_tasks_core::caller::Caller;
 use mesh30k_tasks_core::order::Work;
-use mesh30k_tasks_core::person::Person;
 use mesh30k_tasks_core::record::Submission;
+use mesh30k_tasks_core::users::person::Person;
 use mesh30k_types::agent_name::AgentName;
+use mesh30k_types::caller::Caller;
 use mesh30k_types::failure::Failure;
 
 use super::{Executor, Origin, check_listings};

@@ -8,10 +8,10 @@ use std::sync::Arc;
 
 use mesh30k_api::tasks::{CancelRequest, PartRow, PartStatus, TaskFilter, TaskPage};
 use mesh30k_ledger::types::{Hash, TimeMs};
-use mesh30k_tasks_core::caller::{Caller, Payer};
-use mesh30k_tasks_core::models::CallRecord;
+use mesh30k_models_core::calls::CallRecord;
 use mesh30k_tasks_core::record::Event;
 use mesh30k_tasks_core::status::{TaskState, TaskStatus, TimelineEntry};
+use mesh30k_types::caller::{Caller, Payer};
 
 use self::call_log::CallLog;
 use crate::requester::{DamagedTask, Task, TaskError, Tasks};

@@ -1,6 +1,8 @@
 //! Admission control: the checks of an order that need the ledger or the machine. The table of runs
 //! has its own limits.
 
+use mesh30k_agents::kill_switch::before_start;
+use mesh30k_agents_core::INPUT_BYTES_MAX;
 use mesh30k_api::resources::OfferState;
 use mesh30k_ledger::features::topology::NodeRecord;
 use mesh30k_ledger::query;
@@ -8,22 +10,20 @@ use mesh30k_ledger::types::{AccountId, AgentId, Hash, SpanMs, Uftns};
 use mesh30k_p2p::PeerId;
 use mesh30k_runtime::access;
 use mesh30k_runtime::clock::monotonic;
-use mesh30k_tasks_core::attached::INPUT_BYTES_MAX;
-use mesh30k_tasks_core::caller::CallerKind;
 use mesh30k_tasks_core::order::{AgentCall, INLINE_BYTES_MAX, RunId, Work};
-use mesh30k_tasks_core::person::Person;
 use mesh30k_tasks_core::placement::PlacementError;
 use mesh30k_tasks_core::run::{Admitted, Billing, Terms};
+use mesh30k_tasks_core::users::person::Person;
+use mesh30k_tasks_wire::{INLINE_INPUTS_MAX, OrderPayment, RunOrder};
 use mesh30k_types::agent_name::AgentName;
+use mesh30k_types::caller::CallerKind;
 use mesh30k_types::failure::Failure;
 use tokio::time::{Instant, timeout_at};
 
 use super::payment::PaymentTerms;
 use super::{Host, LEDGER_WAIT};
 use crate::executor::{Access, AgentAccess, Origin};
-use crate::kill_switch::before_start;
 use crate::services::now;
-use crate::wire::{INLINE_INPUTS_MAX, OrderPayment, RunOrder};
 
 /// An order with what its admission has found out.
 pub(super) struct AcceptedOrder {

@@ -3,10 +3,9 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use mesh30k_home::keys::identity::NodeIdentity;
 use mesh30k_ledger::keys::{PublicKey, SecretKey};
 use parking_lot::Mutex;
-
-use mesh30k_keys::identity::NodeIdentity;
 
 /// Finds the secret key of a hosted agent, given the agent's public key on the ledger.
 ///

@@ -11,13 +11,13 @@ use mesh30k_ledger::types::NodeId;
 use mesh30k_runtime::supervise::spawn;
 use mesh30k_tasks_core::order::{KEEP_MS, RunId};
 use mesh30k_tasks_core::run::RunEvent;
+use mesh30k_tasks_wire::{CheckpointOffer, RunOrder};
 use mesh30k_types::failure::Failure;
 
 use super::run::Run;
 use super::{Host, results};
 use crate::executor::Finished;
 use crate::services::blocking;
-use crate::wire::{CheckpointOffer, RunOrder};
 
 impl Host {
     /// Returns the latest checkpoint of a run, and lets its requester fetch that.

@@ -3,12 +3,13 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use mesh30k_agents_core::Usage;
 use mesh30k_api::harness::Fault;
 use mesh30k_ledger::features::escrow::{TaskReceipt, TaskReport};
 use mesh30k_ledger::types::{AgentId, NodeId, Uftns};
-use mesh30k_tasks_core::attached::Usage;
 use mesh30k_tasks_core::order::Work;
 use mesh30k_tasks_core::run::KEEP_MS;
+use mesh30k_tasks_wire::{DeliveredOutput, Delivery, RunOrder};
 use mesh30k_types::failure::Failure;
 use mesh30k_types::output::{Exit, archive};
 
@@ -17,7 +18,6 @@ use super::results::RunResult;
 use super::run::Run;
 use crate::executor::{Archive, Finished};
 use crate::services::Services;
-use crate::wire::{DeliveredOutput, Delivery, RunOrder};
 
 /// A requester may fetch an output for as long as this host keeps it.
 const TICKET_VALID: Duration = Duration::from_millis(KEEP_MS);

@@ -34,11 +34,12 @@ use mesh30k_payments::{Credit, CreditLimits, UnpaidTime};
 use mesh30k_runtime::budget::KeyedBudget;
 use mesh30k_runtime::clock::monotonic;
 use mesh30k_runtime::shared_tick;
-use mesh30k_tasks_core::right::Refusal;
 use mesh30k_tasks_core::run::{
     Admitted, Applied, COMMANDS_MAX, Changes, Commands, HostAction, HostRuns, Limits, Report,
     RunAtRisk, RunEvent, RunRef, StartTimes, Status, Superseded, Watch,
 };
+use mesh30k_tasks_core::users::right::Refusal;
+use mesh30k_tasks_wire::{Delivery, RunOrder};
 use mesh30k_types::failure::Failure;
 use parking_lot::Mutex;
 use tokio::sync::watch;
@@ -49,7 +50,6 @@ use self::delivery::DeliveryBuilder;
 use self::run::Run;
 use crate::executor::{Executor, Origin};
 use crate::services::{Services, now};
-use crate::wire::{Delivery, RunOrder};
 
 /// Time to wait for funds or a payment to become final on this node, which may be distant
 /// and have a slow disk. It is below the service time of the requests that wait.

@@ -4,7 +4,8 @@ use mesh30k_api::resources::OfferState;
 use mesh30k_ledger::types::{AgentId, Hash, NodeId, Uftns};
 use mesh30k_runtime::budget::KeyedBudget;
 use mesh30k_tasks_core::order::{Quote, Signed, rate_under_load};
-use mesh30k_tasks_core::person::Person;
+use mesh30k_tasks_core::users::person::Person;
+use mesh30k_tasks_wire::{HostOffer, OfferFor, OfferRequest};
 use mesh30k_types::blob::BlobRef;
 use mesh30k_types::failure::Failure;
 use mesh30k_types::job::MOUNTS_MAX;
@@ -13,7 +14,6 @@ use mesh30k_types::native::Requirements;
 use super::Host;
 use crate::executor::NativeOffer;
 use crate::services::{blocking, now};
-use crate::wire::{HostOffer, OfferFor, OfferRequest};
 
 /// Maximum number of offers that read directory listings at a time.
 const LISTING_READERS_MAX: usize = 2;

@@ -3,10 +3,10 @@
 
 use mesh30k_ledger::features::topology::NodeRecord;
 use mesh30k_ledger::types::AgentId;
+use mesh30k_tasks_wire::{OfferFor, Reservation, ReservationState};
 use mesh30k_types::failure::Failure;
 
 use super::Host;
-use crate::wire::{OfferFor, Reservation, ReservationState};
 
 impl Host {
     /// Creates or renews a reservation, and waits for its turn.

@@ -5,14 +5,14 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use borsh::{BorshDeserialize, BorshSerialize};
+use mesh30k_agents_core::Usage;
 use mesh30k_backoff::Backoff;
+use mesh30k_home::store::{Batch, Table};
 use mesh30k_ledger::codec::{decode, encode};
 use mesh30k_ledger::features::escrow::TaskReport;
 use mesh30k_ledger::types::{NodeId, TimeMs};
 use mesh30k_runtime::clock::monotonic;
 use mesh30k_runtime::supervise::spawn;
-use mesh30k_store::{Batch, Table};
-use mesh30k_tasks_core::attached::Usage;
 use mesh30k_tasks_core::order::RunId;
 use mesh30k_tasks_core::run::{Billing, RunRef, Terms};
 use mesh30k_types::blob::BlobRef;

@@ -12,6 +12,7 @@ use mesh30k_runtime::supervise::spawn;
 use mesh30k_sandbox::{FuelMeter, StartGate};
 use mesh30k_tasks_core::order::Work;
 use mesh30k_tasks_core::run::{RunEvent, RunRef};
+use mesh30k_tasks_wire::RunOrder;
 use mesh30k_types::blob::BlobRef;
 use mesh30k_types::failure::{Failure, FailureCode};
 use mesh30k_types::output::Exit;
@@ -28,7 +29,6 @@ use super::payment::{Payment, PaymentTerms};
 use super::results::RunResult;
 use crate::executor::{Finished, HeldCheckpoint, Inputs, Origin, RunCheckpoints, RunOptions};
 use crate::services::blocking;
-use crate::wire::RunOrder;
 
 /// Interval at which a WASI job's fuel is reported. Its requester gives up on a job that makes no
 /// progress.

@@ -7,8 +7,8 @@
 use std::time::Duration;
 
 use futures::stream::{self, StreamExt as _};
+use mesh30k_home::store::StoreError;
 use mesh30k_ledger::types::Hash;
-use mesh30k_store::StoreError;
 use mesh30k_tasks_core::record::{Event, TaskRecord};
 use mesh30k_tasks_core::status::TaskState;
 use tokio::time::timeout;

@@ -7,28 +7,28 @@ use mesh30k_blobs::Ticket;
 use mesh30k_ledger::types::{AccountId, NodeId};
 use mesh30k_p2p::RequestError;
 use mesh30k_runtime::request::{CallOptions, Request, call_with};
-use mesh30k_tasks_core::observed::ObservedWaits;
 use mesh30k_tasks_core::order::Work;
-use mesh30k_tasks_core::recent_failures::RecentFailures;
+use mesh30k_tasks_core::placement::observed::ObservedWaits;
 use mesh30k_tasks_core::run::CallError;
+use mesh30k_tasks_core::schedule::recent_failures::RecentFailures;
 use mesh30k_tasks_core::spec::AgentQuery;
+use mesh30k_tasks_wire::{Refusable, TaskCall};
 use mesh30k_types::failure::Failure;
 use parking_lot::{Mutex, MutexGuard};
 
 use super::backlog::BacklogHandle;
-use super::commitments::Commitments;
+use super::driver::links::Links;
 use super::error::TaskError;
 use super::free_work::FreeWork;
-use super::links::Links;
 use super::memory::Memory;
-use super::retention::RetainedTasks;
+use super::storage::retention::RetainedTasks;
+use super::submission::commitments::Commitments;
+use super::submission::uploads::Uploads;
 use super::submission::{AgentSearch, find_agents};
-use super::uploads::Uploads;
 use crate::executor::Executor;
 use crate::host::Host;
 use crate::services::{Services, blocking};
 use crate::verifier::Verifier;
-use crate::wire::{Refusable, TaskCall};
 
 /// The services and the memory that all tasks share.
 pub struct Context {

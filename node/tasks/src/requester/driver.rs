@@ -3,9 +3,18 @@
 //! Start at [`drive`], which is the whole life of a task after the backlog. [`surveys`] finds
 //! hosts, [`effects`] and [`payments`] do the driver's I/O, and [`progress`] informs clients.
 
+pub(super) mod cache;
+mod checkpoint;
+mod deferral;
 mod effects;
+mod extra_runs;
+pub(super) mod inputs;
+mod liars;
+pub(super) mod links;
+pub(super) mod outputs;
 mod payments;
 mod progress;
+pub(super) mod proof;
 mod surveys;
 
 use std::time::Duration;
@@ -16,19 +25,18 @@ use mesh30k_runtime::clock::monotonic;
 use mesh30k_tasks_core::driver::Driver;
 use mesh30k_tasks_core::record::Submission;
 use mesh30k_tasks_core::retention::is_recent_failure;
-use mesh30k_tasks_core::secrets::Secrets;
+use mesh30k_tasks_core::spec::secrets::Secrets;
 use mesh30k_tasks_core::status::TaskState;
 use mesh30k_types::failure::Failure;
 use tokio::time::{Interval, MissedTickBehavior, interval};
 
+use self::deferral::wait_for_clean_power;
 use self::effects::{Completion, NodeEffects, Step};
 use self::surveys::Surveys;
 use super::backlog::{Admission, HeldTurn};
-use super::cache;
-use super::deferral::wait_for_clean_power;
-use super::retention::keep_inputs_for_retry;
 use super::shared_task::SharedTask;
-use super::stored_task::StoredTask;
+use super::storage::retention::keep_inputs_for_retry;
+use super::storage::stored_task::StoredTask;
 use super::submission::read_listings;
 use crate::services::{blocking, now};
 

@@ -1,8 +1,8 @@
 //! Errors of task commands.
 
+use mesh30k_home::tokens::TokenError;
 use mesh30k_ledger::state::StateError;
 use mesh30k_tasks_core::backlog::QueueFull;
-use mesh30k_tokens::TokenError;
 use mesh30k_types::failure::{Failure, FailureCode};
 
 /// The reason why a command on a task was refused.

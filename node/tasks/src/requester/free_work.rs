@@ -3,11 +3,15 @@
 //! A task never waits for the ledger here. The [`StoredOutbox`] outlasts restarts and a lost
 //! quorum.
 
+mod stored_outbox;
+
 use std::sync::Arc;
 use std::time::Duration;
 
+use mesh30k_agents_core::Usage;
 use mesh30k_backoff::Backoff;
 use mesh30k_chain::{SubmitError, WalletError};
+use mesh30k_home::store::StoreError;
 use mesh30k_ledger::features::carbon::IntensitySource;
 use mesh30k_ledger::operation::{Operation, RecordFreeWork};
 use mesh30k_ledger::outcome::Outcome;
@@ -17,15 +21,13 @@ use mesh30k_ledger::state::StateError;
 use mesh30k_ledger::types::{AgentId, Hash, NodeId, Purpose};
 use mesh30k_runtime::supervise::spawn;
 use mesh30k_sandbox::energy::Energy;
-use mesh30k_store::StoreError;
-use mesh30k_tasks_core::attached::Usage;
 use mesh30k_tasks_core::free_work::{Change, UNSEALED};
 use mesh30k_tasks_core::status::PartRun;
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 use tokio::time::sleep;
 
-use super::stored_outbox::StoredOutbox;
+use self::stored_outbox::StoredOutbox;
 use crate::services::{Services, blocking, now};
 
 /// How long parts are collected before their batches are sent.

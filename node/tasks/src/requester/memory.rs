@@ -5,12 +5,12 @@ use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
 use hashlink::LruCache;
+use mesh30k_agents_core::names::Reach;
 use mesh30k_ledger::types::{AccountId, Hash, NodeId, TimeMs, Uftns};
 use mesh30k_runtime::private_file::{self, FileError};
-use mesh30k_tasks_core::names::Reach;
+use mesh30k_tasks_core::placement::trust::Trust;
 use mesh30k_tasks_core::spec::Verify;
 use mesh30k_tasks_core::status::PartResult;
-use mesh30k_tasks_core::trust::Trust;
 use mesh30k_types::agent_name::AgentName;
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};

@@ -6,12 +6,12 @@
 
 use std::time::Duration;
 
+use mesh30k_home::tokens::TokenId;
 use mesh30k_ledger::types::Hash;
 use mesh30k_runtime::shared_tick;
-use mesh30k_tasks_core::caller::{Caller, Payer};
 use mesh30k_tasks_core::record::Event;
-use mesh30k_tasks_core::right::Refusal;
-use mesh30k_tokens::TokenId;
+use mesh30k_tasks_core::users::right::Refusal;
+use mesh30k_types::caller::{Caller, Payer};
 use mesh30k_types::failure::Failure;
 
 use super::error::TaskError;

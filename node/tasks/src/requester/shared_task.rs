@@ -4,18 +4,18 @@ use std::sync::Arc;
 
 use mesh30k_backoff::Backoff;
 use mesh30k_blobs::Lease;
+use mesh30k_home::tokens::TokenId;
 use mesh30k_ledger::types::Uftns;
 use mesh30k_payments::payment::waiting_reason;
 use mesh30k_runtime::supervise::spawn;
-use mesh30k_tasks_core::caller::Payer;
 use mesh30k_tasks_core::record::Event;
 use mesh30k_tasks_core::spec::Verify;
 use mesh30k_tasks_core::status::PartResult;
-use mesh30k_tokens::TokenId;
+use mesh30k_types::caller::Payer;
 use mesh30k_types::failure::Failure;
 
 use super::context::Context;
-use super::stored_task::StoredTask;
+use super::storage::stored_task::StoredTask;
 use crate::services::blocking;
 
 /// Delay before a token's refund or a task's end is written again.

@@ -1,10 +1,23 @@
 //! Checks a new task, and decides who pays, which agents it means and which listing it names.
+//!
+//! The submodules resolve names, expand `all` into parts, and apply the rights and quotas of
+//! tokens.
+
+pub(super) mod commitments;
+mod expansion;
+pub(super) mod names;
+pub(super) mod new_task;
+pub(super) mod outlook;
+pub(super) mod token_rights;
+pub(super) mod turns;
+pub(super) mod uploads;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::Read as _;
 use std::sync::Arc;
 use std::time::Duration;
 
+use mesh30k_agents::takes_no_jobs;
 use mesh30k_blobs::{BlobError, Blobs, DistinctLeases, Lease};
 use mesh30k_ledger::features::market::Item;
 use mesh30k_ledger::parameters::Parameter;
@@ -17,20 +30,20 @@ use mesh30k_membership_core::agent_state::AgentState;
 use mesh30k_membership_core::registry::{Breadth, Query, Record, RegistryView, Search};
 use mesh30k_runtime::clock::monotonic;
 use mesh30k_sandbox::check_module_header;
-use mesh30k_tasks_core::caller::Caller;
 use mesh30k_tasks_core::placement::PlacementError;
+use mesh30k_tasks_core::placement::sybil::median_price;
 use mesh30k_tasks_core::record::Submission;
 use mesh30k_tasks_core::spec::{
     AgentQuery, MAX_COST_DEFAULT, Pool, Prefer, Program, TaskSpec, Verify,
 };
-use mesh30k_tasks_core::sybil::median_price;
 use mesh30k_types::blob::BlobRef;
+use mesh30k_types::caller::Caller;
 use mesh30k_types::native::Environment;
 
+use self::expansion::expand;
+use self::names::{Narrowed, full_names};
 use super::context::Context;
 use super::error::TaskError;
-use super::expansion::expand;
-use super::names::{Narrowed, full_names};
 use crate::services::{blocking, now};
 
 /// A host may ask at most this many times the reference price for a job.
@@ -701,7 +714,7 @@ async fn why_absent(
             .iter()
             .any(|record| Skill::of(record.capabilities).is_none())
         {
-            return Ok(TaskError::Invalid(crate::attached::takes_no_jobs(name)));
+            return Ok(TaskError::Invalid(takes_no_jobs(name)));
         }
     }
 

@@ -1,7 +1,11 @@
 //! Finds the candidates for a task: ranks the registry, and asks the best hosts for offers.
 
+mod hosts;
+mod offers;
+
 use std::collections::BTreeSet;
 
+use mesh30k_agents::check_delegate;
 use mesh30k_ledger::features::members::InvitedRole;
 use mesh30k_ledger::query;
 use mesh30k_ledger::state::StateError;
@@ -15,12 +19,11 @@ use mesh30k_tasks_core::placement::{PlacementError, PlacementRequest};
 use mesh30k_tasks_core::record::Submission;
 use mesh30k_tasks_core::schedule::{Candidate, CandidateId, net_mg_per_kwh};
 use mesh30k_tasks_core::spec::{AgentQuery, Program};
+use mesh30k_tasks_wire::OfferFor;
 use mesh30k_types::failure::Failure;
 
+use self::hosts::Shortlist;
 use super::context::Context;
-use super::hosts::Shortlist;
-use crate::attached::check_delegate;
-use crate::wire::OfferFor;
 
 /// Maximum number of slots that a host on a public network is believed to have.
 pub(super) const SLOTS_MAX: u32 = 64;

@@ -8,27 +8,27 @@ use mesh30k_blobs::Lease;
 use mesh30k_ledger::types::{TimeMs, Uftns};
 use mesh30k_runtime::supervise::spawn;
 use mesh30k_tasks_core::backlog::TaskKind;
-use mesh30k_tasks_core::caller::Caller;
 use mesh30k_tasks_core::record::{Event, PartState, Submission};
-use mesh30k_tasks_core::secrets::Secrets;
+use mesh30k_tasks_core::spec::secrets::Secrets;
 use mesh30k_tasks_core::spec::{NewLimits, Program, check_mandate};
 use mesh30k_tasks_core::status::{TaskState, TaskStatus, TimelineEntry};
+use mesh30k_types::caller::Caller;
 use mesh30k_types::failure::Failure;
 use mesh30k_types::native::{Requirements, ResourceRequest};
 use tracing::Instrument as _;
 
 use super::backlog::{Admission, HeldTurn};
-use super::cache::{self, Hit};
 use super::context::Context;
 use super::dependencies::{self, Dependency};
+use super::driver::cache::{self, Hit};
 use super::driver::drive;
+use super::driver::proof::Proof;
 use super::error::TaskError;
-use super::proof::Proof;
-use super::queue_state::QueueState;
 use super::shared_task::SharedTask;
-use super::stored_task::{QUIET_MS, StoredTask};
+use super::storage::queue_state::QueueState;
+use super::storage::stored_task::{QUIET_MS, StoredTask};
+use super::submission::token_rights::{check_retry, lease_own_inputs};
 use super::submission::{read_listings, sync_inputs};
-use super::token_rights::{check_retry, lease_own_inputs};
 use crate::services::blocking;
 
 /// How long a retry waits for the payments of the earlier run. It is shorter than the client's

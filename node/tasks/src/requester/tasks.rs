@@ -9,49 +9,49 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use mesh30k_api::tasks::{QuotesAnswer, RetryRequest};
+use mesh30k_home::store::StoreError;
+use mesh30k_home::tokens::TokenId;
 use mesh30k_ledger::query;
 use mesh30k_ledger::rejection::HOW_TO_GET_FUNDS;
 use mesh30k_ledger::types::{Hash, Skill, Uftns};
 use mesh30k_runtime::private_file::FileError;
 use mesh30k_runtime::supervise::spawn;
-use mesh30k_store::StoreError;
-use mesh30k_tasks_core::caller::Payer;
 use mesh30k_tasks_core::record::Submission;
 use mesh30k_tasks_core::retention::Size;
 use mesh30k_tasks_core::spec::{AgentQuery, Program, TaskSpec};
 use mesh30k_tasks_core::status::TaskStatus;
-use mesh30k_tokens::TokenId;
+use mesh30k_tasks_wire::HostOffer;
+use mesh30k_types::caller::Payer;
 use mesh30k_types::failure::Failure;
 use parking_lot::{Mutex, MutexGuard};
 
 use super::backlog::BacklogHandle;
-use super::commitments::Commitments;
 use super::context::Context;
-use super::damaged_task::DamagedTask;
 use super::dependencies::{self, Dependency};
+use super::driver::links::Links;
 use super::error::TaskError;
 use super::free_work::FreeWork;
-use super::journal::TaskJournal;
-use super::links::Links;
 use super::memory::Memory;
-use super::new_task::NewTask;
 use super::resume::{protect_blobs, resume, start_backlog};
-use super::retention::{RetainedTasks, keep_inputs_for_retry};
-use super::secret_file::SecretFile;
-use super::stored_task::StoredTask;
+use super::storage::damaged_task::DamagedTask;
+use super::storage::journal::TaskJournal;
+use super::storage::retention::{RetainedTasks, keep_inputs_for_retry};
+use super::storage::secret_file::SecretFile;
+use super::storage::stored_task::StoredTask;
+use super::submission::commitments::Commitments;
+use super::submission::new_task::NewTask;
+use super::submission::token_rights::{advance, authorize, check_program, lease_own_inputs};
+use super::submission::turns::Turns;
+use super::submission::uploads::Uploads;
 use super::submission::{
     AgentSearch, find_agents, lease_inputs, prepare, store_inputs, sync_inputs,
 };
 use super::task::Task;
-use super::token_rights::{advance, authorize, check_program, lease_own_inputs};
-use super::turns::Turns;
-use super::uploads::Uploads;
 use crate::executor::check_task_listings;
 use crate::gate;
 use crate::host::Host;
 use crate::services::{Services, blocking, now};
 use crate::verifier::Verifier;
-use crate::wire::HostOffer;
 
 /// Maximum number of unfinished programs of a token without job rights.
 const PROGRAMS_MAX: usize = 32;
@@ -119,7 +119,7 @@ impl Tasks {
         let registered = context.services.attached.registered().subscribe();
         spawn(
             "own-names",
-            super::names::remember_own(Arc::downgrade(&context), registered),
+            super::submission::names::remember_own(Arc::downgrade(&context), registered),
         );
 
         let mut tasks = BTreeMap::new();

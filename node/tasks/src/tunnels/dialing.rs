@@ -9,13 +9,13 @@ use std::time::Duration;
 use mesh30k_membership::tunnel::Tunnel;
 use mesh30k_native::Dial;
 use mesh30k_runtime::supervise::spawn;
+use mesh30k_tasks_wire::{RankRun, RunKey};
 use mesh30k_types::failure::{Failure, FailureCode};
 use tokio::sync::mpsc;
 use tokio::time::{Instant, sleep};
 
 use super::{Destination, JobTunnel, JobTunnels, frames};
 use crate::executor::{DialingJob, LiveRun};
-use crate::wire::{RankRun, RunKey};
 
 /// How long a job's `connect` waits for a member that is offline or busy, or for a rank that is
 /// just starting.

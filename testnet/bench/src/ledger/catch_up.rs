@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use anyhow::{Context as _, Result, bail};
 use mesh30k_client::ApiClient;
-use mesh30k_config::Layers;
+use mesh30k_home::config::Layers;
 use mesh30k_ledger::types::{AccountId, Hash, Height, Uftns};
 use mesh30k_testnet::size::Size;
 use serde::Serialize;

@@ -6,7 +6,7 @@ use std::path::PathBuf;
 
 use anyhow::{Context as _, Result, ensure};
 use clap::Args;
-use mesh30k_config::INITIAL_POOLS;
+use mesh30k_home::config::INITIAL_POOLS;
 use mesh30k_ledger::types::{SpanMs, Uftns};
 use mesh30k_terminal::{grouped, note, print, table};
 

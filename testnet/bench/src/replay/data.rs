@@ -7,8 +7,8 @@ use std::path::PathBuf;
 
 use anyhow::{Context as _, Result, ensure};
 use flate2::bufread::GzDecoder;
-use mesh30k_grid::parse_instant;
 use mesh30k_ledger::types::{Hash, TimeMs, Zone};
+use mesh30k_resources::grid::parse_instant;
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
 

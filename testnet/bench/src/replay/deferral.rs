@@ -11,9 +11,9 @@ use std::path::PathBuf;
 
 use anyhow::{Context as _, Result};
 use clap::Args;
-use mesh30k_grid::parse_instant;
 use mesh30k_ledger::features::carbon::{HISTORY_MS, HourlyIntensity};
 use mesh30k_ledger::types::{TimeMs, Zone};
+use mesh30k_resources::grid::parse_instant;
 use mesh30k_tasks_core::deferral::{Decision, Deferral, Grid, Observation, latest_start};
 use mesh30k_tasks_core::spec::WITHIN_MS_MAX;
 use mesh30k_terminal::{print, table};

@@ -8,7 +8,7 @@ use anyhow::{Context as _, Result, ensure};
 use clap::Args;
 use mesh30k_api::tasks::{TaskSpec, TaskStatus, Verify};
 use mesh30k_client::{ApiClient, in_parallel, tasks};
-use mesh30k_config::Layers;
+use mesh30k_home::config::Layers;
 use mesh30k_ledger::key_policy::KeyPolicy;
 use mesh30k_ledger::types::NodeId;
 use mesh30k_runtime::clock::monotonic_us;

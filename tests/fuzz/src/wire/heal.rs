@@ -1,7 +1,7 @@
 //! Fuzz target for heal commands and agent checkpoints.
 
 #[allow(dead_code, unreachable_pub, clippy::all)]
-#[path = "../../../../node/tasks/src/checkpoints/wire.rs"]
+#[path = "../../../../node/agents/src/checkpoints/wire.rs"]
 mod checkpoints;
 #[allow(dead_code, unreachable_pub, clippy::all)]
 #[path = "../../../../node/repair/src/heal/wire.rs"]

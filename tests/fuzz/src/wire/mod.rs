@@ -18,7 +18,7 @@ pub mod ledger;
 pub mod models;
 #[path = "../../../../node/membership/src/control/wire.rs"]
 pub mod sectors;
-#[path = "../../../../node/chain/src/sponsor/puzzle.rs"]
+#[path = "../../../../node/chain/src/transactions/sponsor/puzzle.rs"]
 pub mod sponsor;
 pub mod tasks;
 
@@ -37,6 +37,7 @@ use mesh30k_types::output::OutputIndex;
 use crate::request::{Request, Table, Visitor};
 use crate::samples::Message;
 use crate::strict::{choose, strict};
+use sponsor::Solution;
 
 /// A size limit that exceeds the lane limits for these messages.
 const MAX_BYTES: usize = 1 << 20;

@@ -4,14 +4,13 @@
 #[path = "../../../../node/models/src/calls/wire.rs"]
 mod wire;
 
+use mesh30k_agents_core::{Endpoint, Usage};
 use mesh30k_ledger::codec::encode;
 use mesh30k_ledger::types::{AgentId, Hash, Height, Purpose, Uftns};
-use mesh30k_tasks_core::attached::Usage;
-use mesh30k_tasks_core::caller::CallerKind;
-use mesh30k_tasks_core::models::{
-    Endpoint, Format, Head, Load, Meter, Upload, check_request, estimate_prompt_tokens, read_form,
-    write_form,
+use mesh30k_models_core::calls::{
+    Format, Head, Load, Meter, Upload, check_request, estimate_prompt_tokens, read_form, write_form,
 };
+use mesh30k_types::caller::CallerKind;
 use wire::{Batch, Consumption, ListedFile, ModelRequest, Open, Read, Terms};
 
 use crate::lanes::MODEL;

@@ -4,16 +4,16 @@
 #[path = "../../../../node/tasks/sandbox/src/error.rs"]
 mod sandbox_error;
 #[allow(dead_code, unreachable_pub, clippy::all)]
-#[path = "../../../../node/tasks/src/wire.rs"]
+#[path = "../../../../node/tasks/wire/src/lib.rs"]
 mod wire;
 
 use mesh30k_ledger::codec::encode;
 use mesh30k_ledger::keys::Signature;
 use mesh30k_ledger::types::{AgentId, Hash, NodeId, Purpose, TimeMs, Uftns};
-use mesh30k_tasks_core::caller::CallerKind;
 use mesh30k_tasks_core::order::{Quote, RunId, Signed, Work};
 use mesh30k_tasks_core::run::{Command, Commands, Session, Watch};
 use mesh30k_types::blob::BlobRef;
+use mesh30k_types::caller::CallerKind;
 use mesh30k_types::connectivity::{Connectivity, Frame};
 use mesh30k_types::failure::Failure;
 use mesh30k_types::host_dir::HostDir;
@@ -136,7 +136,7 @@ pub fn samples() -> Vec<(&'static str, Vec<u8>)> {
         is_held: false,
         may_restart: true,
         resume: None,
-        chain: mesh30k_tasks_core::attached::CallChain {
+        chain: mesh30k_agents_core::CallChain {
             remaining_ms: Some(1_000),
             callers: vec![AgentId(4)],
             at_most_once: true,

@@ -2,7 +2,7 @@
 
 use std::fs;
 
-use mesh30k_keys::keystore::{KeyName, Keystore, Passphrase};
+use mesh30k_home::keys::keystore::{KeyName, Keystore, Passphrase};
 use mesh30k_ledger::key_policy::KeyPolicy;
 use mesh30k_ledger::keys::PublicKey;
 use mesh30k_ledger::operation::{Operation, RotateKey};

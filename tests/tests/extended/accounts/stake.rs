@@ -3,7 +3,7 @@
 use std::fs;
 use std::path::Path;
 
-use mesh30k_keys::identity::NodeIdentity;
+use mesh30k_home::keys::identity::NodeIdentity;
 use mesh30k_ledger::finality::{Equivocation, Header, Phase, SignedHeader, Vote};
 use mesh30k_ledger::types::{Epoch, Hash, Height, Round, TimeMs};
 use mesh30k_tests::cli::Shell;

@@ -4,8 +4,8 @@ use std::fs;
 use std::net::TcpListener;
 use std::time::Duration;
 
-use mesh30k_config::datadir;
-use mesh30k_config::running::{RunningNode, RunningTestnet};
+use mesh30k_home::config::datadir;
+use mesh30k_home::config::running::{RunningNode, RunningTestnet};
 use mesh30k_tests::cli::{Shell, unwrapped};
 use mesh30k_tests::mesh::{RETURN_MAX, TestMesh};
 use mesh30k_tests::wait::{Stopwatch, wait_until};

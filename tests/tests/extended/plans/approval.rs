@@ -6,8 +6,8 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use mesh30k_client::{ApiClient, ClientError};
+use mesh30k_home::store::{Batch, Store, Table};
 use mesh30k_runtime::clock::wall_ms;
-use mesh30k_store::{Batch, Store, Table};
 use mesh30k_tests::mesh::TestMesh;
 use mesh30k_tests::store::{run_item_key, snapshot};
 use mesh30k_tests::wait::wait_until;

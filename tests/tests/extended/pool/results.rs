@@ -1,7 +1,7 @@
 //! Finished work waits on its host's disk. The simulation in `node/tasks/core` has the other
 //! sequences of faults.
 
-use mesh30k_store::Table;
+use mesh30k_home::store::Table;
 use mesh30k_tests::member::Member;
 use mesh30k_tests::native::{joined, ok, started};
 use mesh30k_tests::store::snapshot;

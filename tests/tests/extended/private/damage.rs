@@ -6,8 +6,8 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use mesh30k_api::members::MemberList;
+use mesh30k_home::store::{Log, Table};
 use mesh30k_ledger::types::Hash;
-use mesh30k_store::{Log, Table};
 use mesh30k_tests::cli::{Shell, unwrapped};
 use mesh30k_tests::member::{Member, three_members};
 use mesh30k_tests::native::{exits, ok, started, write};
@@ -596,8 +596,8 @@ fn failed_run_from_a_restored_store_is_paused_before_it_repeats_a_step() {
             .unwrap(),
     );
     store.back_up_to(backup.path()).unwrap();
-    fs::remove_dir_all(ana.dir().join(mesh30k_store::DIR)).unwrap();
-    for name in [mesh30k_store::DIR, mesh30k_store::MARK_FILE] {
+    fs::remove_dir_all(ana.dir().join(mesh30k_home::store::DIR)).unwrap();
+    for name in [mesh30k_home::store::DIR, mesh30k_home::store::MARK_FILE] {
         fs::rename(backup.path().join(name), ana.dir().join(name)).unwrap();
     }
     ana.resume();

@@ -3,8 +3,8 @@
 
 use std::path::Path;
 
-use mesh30k_config::NetworkFile;
-use mesh30k_keys::identity::NodeIdentity;
+use mesh30k_home::config::NetworkFile;
+use mesh30k_home::keys::identity::NodeIdentity;
 use mesh30k_ledger::signing::ChainContext;
 use mesh30k_membership::private::InvitationToken;
 use mesh30k_membership::probe::network_name;

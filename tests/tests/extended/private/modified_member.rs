@@ -6,7 +6,7 @@ use borsh::{BorshDeserialize, BorshSerialize};
 use futures::{AsyncReadExt as _, AsyncWriteExt as _};
 use libp2p::StreamProtocol;
 use mesh30k_arrival_core::event::{ClassSet, ContextRef, Event, EventId, Reach, Strategy, Verb};
-use mesh30k_keys::identity::NodeIdentity;
+use mesh30k_home::keys::identity::NodeIdentity;
 use mesh30k_ledger::codec::{decode, encode};
 use mesh30k_ledger::keys::SecretKey;
 use mesh30k_ledger::signing::ChainContext;
@@ -14,10 +14,10 @@ use mesh30k_ledger::types::{AgentId, Capabilities, ChainId, Scope};
 use mesh30k_runtime::lanes::{self, Lane};
 use mesh30k_runtime::request::Request;
 use mesh30k_tasks::tunnels::{Destination, JobRoute};
-use mesh30k_tasks::wire::{
+use mesh30k_tasks_core::order::RunId;
+use mesh30k_tasks_wire::{
     CheckpointRequest, ContextTicketRequest, FilesRequest, LogTailsRequest, RanksRequest, TaskCall,
 };
-use mesh30k_tasks_core::order::RunId;
 use mesh30k_tests::member::Member;
 use mesh30k_tests::native::{joined, ok, started, write};
 use mesh30k_tests::wait::{OUTCOME_TIMEOUT, wait_until};

@@ -8,8 +8,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread::{self, JoinHandle};
 
+use mesh30k_home::store::Store;
 use mesh30k_p2p::MAX_STRIKES;
-use mesh30k_store::Store;
 use mesh30k_tests::cli::{Shell, unwrapped};
 use mesh30k_tests::member::{Member, three_members};
 use mesh30k_tests::program::program;

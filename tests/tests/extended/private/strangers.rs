@@ -13,7 +13,7 @@ use libp2p_stream::OpenStreamError;
 use mesh30k_api::status::Status;
 use mesh30k_chain::SyncRequest;
 use mesh30k_client::ApiClient;
-use mesh30k_keys::identity::NodeIdentity;
+use mesh30k_home::keys::identity::NodeIdentity;
 use mesh30k_ledger::codec::encode;
 use mesh30k_ledger::types::Height;
 use mesh30k_runtime::lanes::{self, Lane};

@@ -7,7 +7,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use mesh30k_keys::keystore::{KeyName, Keystore, Passphrase};
+use mesh30k_home::keys::keystore::{KeyName, Keystore, Passphrase};
 use mesh30k_membership::private::InvitationToken;
 use mesh30k_tests::cli::{Shell, unwrapped};
 use mesh30k_tests::member::{MESH, Member};

@@ -9,7 +9,7 @@ use std::ops::RangeInclusive;
 use std::time::Duration;
 
 use mesh30k_client::ApiClient;
-use mesh30k_config::Layers;
+use mesh30k_home::config::Layers;
 use mesh30k_ledger::parameters::Parameter;
 use mesh30k_testnet::layout::{Layout, NodeLayout};
 use mesh30k_testnet::process::NodeProcess;

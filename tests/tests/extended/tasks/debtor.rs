@@ -1,22 +1,22 @@
 //! A modified node orders paid work on the task lane, and never pays.
 
+use mesh30k_agents_core::CallChain;
 use mesh30k_api::agents::AttachedRow;
-use mesh30k_config::datadir::keys_of;
-use mesh30k_keys::identity::NodeIdentity;
+use mesh30k_home::config::datadir::keys_of;
+use mesh30k_home::keys::identity::NodeIdentity;
 use mesh30k_ledger::codec::encode;
 use mesh30k_ledger::features::escrow::TaskReceipt;
 use mesh30k_ledger::types::{Hash, Purpose, TimeMs, Uftns};
 use mesh30k_runtime::clock::wall_ms;
-use mesh30k_tasks::wire::{Delivery, OrderPayment, RunOrder, SumRequest};
-use mesh30k_tasks_core::attached::CallChain;
-use mesh30k_tasks_core::caller::CallerKind;
 use mesh30k_tasks_core::order::{AgentCall, RunId, Work};
 use mesh30k_tasks_core::run::{Command, Commands, Session, Status, Watch};
+use mesh30k_tasks_wire::{Delivery, OrderPayment, RunOrder, SumRequest};
 use mesh30k_testnet::layout::NodeLayout;
 use mesh30k_tests::mesh::TestMesh;
 use mesh30k_tests::requester::Requester;
 use mesh30k_tests::wait::{OUTCOME_TIMEOUT, wait_until};
 use mesh30k_types::blob::BlobRef;
+use mesh30k_types::caller::CallerKind;
 
 use crate::private::modified_member::{Impostor, assert_refused, decoded};
 

@@ -4,7 +4,7 @@ use std::path::Path;
 
 use mesh30k_api::routes;
 use mesh30k_client::ApiClient;
-use mesh30k_config::NetworkFile;
+use mesh30k_home::config::NetworkFile;
 use mesh30k_testnet::ports::Ports;
 use mesh30k_tests::cli::Background;
 use mesh30k_tests::wait::{OUTCOME_TIMEOUT, wait_until};

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use mesh30k_client::ApiClient;
 use mesh30k_client::wallet::Wallet;
-use mesh30k_keys::identity::read_account_key;
+use mesh30k_home::keys::identity::read_account_key;
 use mesh30k_ledger::operation::{Operation, Transfer};
 use mesh30k_ledger::types::{AccountId, Uftns};
 use mesh30k_tests::chain::Chain;

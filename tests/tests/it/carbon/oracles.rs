@@ -1,7 +1,7 @@
 //! Oracle nodes read recorded grid data and hand-written disaster alerts from a local web server,
 //! and report them without any command.
 
-#[path = "../../../../node/grid/src/tests/fixtures.rs"]
+#[path = "../../../../node/resources/src/grid/tests/fixtures.rs"]
 mod fixtures;
 
 use std::fs::{self, OpenOptions};

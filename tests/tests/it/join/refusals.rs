@@ -4,7 +4,7 @@ use std::fs::{self, Permissions};
 use std::net::TcpListener;
 use std::os::unix::fs::PermissionsExt as _;
 
-use mesh30k_config::{NetworkDescription, NetworkFile};
+use mesh30k_home::config::{NetworkDescription, NetworkFile};
 use mesh30k_ledger::types::TimeMs;
 use mesh30k_testnet::layout::{Layout, OPERATOR};
 use mesh30k_tests::cli::Shell;

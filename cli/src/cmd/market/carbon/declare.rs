@@ -7,6 +7,7 @@ use mesh30k_api::carbon::{CarbonAccount, HostDeclarations, PurposeRow};
 use mesh30k_api::routes;
 use mesh30k_ledger::operation::{Attest, Declare, Operation};
 use mesh30k_ledger::types::{CarbonMass, Declaration, Hardware, Hash, Purpose, decimal};
+use mesh30k_terminal::utc;
 
 use crate::exit::UsageError;
 use crate::output::{hash_of, percent};
@@ -258,7 +259,7 @@ fn purpose_text(
         attested_until,
     }: &PurposeRow,
 ) -> Option<String> {
-    Some(match (raises_priority, attested_until.map(units::utc)) {
+    Some(match (raises_priority, attested_until.map(utc)) {
         (true, Some(until)) => format!("{purpose} raises priority; attested until {until}"),
         (true, None) => format!("{purpose} raises priority without an attestation"),
         (false, Some(until)) => {

@@ -6,9 +6,8 @@ use mesh30k_api::feeds::{IntensityFeed, ZoneFilter, ZoneIntensity};
 use mesh30k_api::routes;
 use mesh30k_ledger::features::carbon::IntensitySource;
 use mesh30k_ledger::types::{TimeMs, Zone};
-use mesh30k_terminal::bar;
+use mesh30k_terminal::{bar, from_now, utc};
 
-use crate::output::from_now;
 use crate::render::Output;
 use crate::session::Session;
 use crate::units;
@@ -68,7 +67,7 @@ pub(super) fn intensity(session: &Session, args: &IntensityArgs) -> Result<Outpu
 
     out.line(format!(
         "The ledger's values at {}:",
-        units::utc(answer.time)
+        utc(answer.time)
     ));
     out.table(
         &["zone", "g/kWh", "table", "source", "reports"],
@@ -115,7 +114,7 @@ fn write_feed(out: &mut Output, feed: &IntensityFeed) {
             let intensity = units::intensity(reading.mg_per_kwh);
             out.line(format!(
                 "  {intensity} g/kWh, {method}, for {}",
-                units::utc(reading.at)
+                utc(reading.at)
             ));
         }
         None => out.line("  FALLBACK to the ledger's value"),
@@ -142,6 +141,6 @@ fn write_history(out: &mut Output, row: &ZoneIntensity) {
     for hour in &row.history {
         let bar = bar(hour.mg_per_kwh, most, 30);
         let grams = units::intensity(hour.mg_per_kwh);
-        out.line(format!(" {} │{bar:<30}│ {grams:>6}", units::utc(hour.hour)));
+        out.line(format!(" {} │{bar:<30}│ {grams:>6}", utc(hour.hour)));
     }
 }

@@ -5,10 +5,9 @@ use mesh30k_client::carbon_totals::CarbonTotals;
 use mesh30k_ledger::features::carbon::ESTIMATE_METHOD;
 use mesh30k_ledger::query::{CarbonReport, FundCheck, Use, UseKey};
 use mesh30k_ledger::types::{Region, TimeMs, Uftns};
-use mesh30k_terminal::{bar, columns, grouped, percent, table, wrap};
+use mesh30k_terminal::{bar, columns, grouped, hour, or_dash, percent, table, utc, wrap};
 
-use crate::output::or_dash;
-use crate::units::{carbon, energy, hour, intensity, utc};
+use crate::units::{carbon, energy, intensity};
 
 /// Width of a bar, in columns.
 const BAR_COLUMNS: usize = 30;

@@ -7,8 +7,7 @@ use mesh30k_api::agents::{ContextParams, ContextRow};
 use mesh30k_api::routes;
 use mesh30k_client::{ApiClient, in_parallel};
 use mesh30k_ledger::types::{AgentId, NodeId};
-
-use crate::output::or_dash;
+use mesh30k_terminal::or_dash;
 
 /// Maximum number of hosts that one command asks.
 const HOSTS_MAX: usize = 64;

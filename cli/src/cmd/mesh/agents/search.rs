@@ -4,8 +4,8 @@ use anyhow::Result;
 use mesh30k_api::routes;
 use mesh30k_api::search::{AgentSearch, DescribedRow};
 use mesh30k_ledger::types::Uftns;
+use mesh30k_terminal::or_dash;
 
-use crate::output::or_dash;
 use crate::render::Output;
 use crate::session::Session;
 use crate::units::price;

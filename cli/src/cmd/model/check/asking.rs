@@ -8,9 +8,9 @@ use mesh30k_api::models::{Endpoint, ModelBill, ModelState};
 use mesh30k_api::sources::{Duty, EMPTY_ANSWER, Outcome, Source, SourceState};
 use mesh30k_client::ClientError;
 use mesh30k_client::models::ChatAnswer;
-use mesh30k_files::if_present;
 use mesh30k_models::{RequestBody, ask_for_marked_answer};
-use mesh30k_tasks_core::models::is_virtual;
+use mesh30k_models_core::calls::is_virtual;
+use mesh30k_platform::files::if_present;
 use mesh30k_types::failure::FailureCode;
 use serde::{Deserialize, Serialize};
 

@@ -8,15 +8,15 @@ use mesh30k_api::models::ModelBill;
 use mesh30k_api::scores::Score;
 use mesh30k_ledger::types::{Hash, NodeId, Uftns};
 use mesh30k_models_core::answer::FinalAnswer;
+use mesh30k_models_core::calls::is_virtual;
+use mesh30k_runner::program::Program;
 use mesh30k_runtime::private_file;
-use mesh30k_tasks_core::models::is_virtual;
 use serde_json::{Value, json};
 
 use super::asking::{self, Ending, Replies, Reply, Start};
 use super::grading::{self, Mark, MarkBasis};
 use super::set::{Exercise, Grader, QuestionSet};
 use super::target::Target;
-use crate::cmd::agent::Program;
 use crate::cmd::questions::batch::Batch;
 use crate::cmd::questions::{ParallelArgs, Pool, RequestArgs};
 

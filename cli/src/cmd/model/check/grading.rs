@@ -12,11 +12,11 @@ use mesh30k_client::models::ChatAnswer;
 use mesh30k_models::RequestBody;
 use mesh30k_models_core::answer::{Basis, Question};
 use mesh30k_models_core::council::quote;
+use mesh30k_runner::program::{last_line, stop as stop_program};
 use serde::Serialize;
 
 use super::asking::{Ending, Reply};
 use super::set::{Exercise, MAX_TOKENS_DEFAULT};
-use crate::cmd::agent::{last_line, stop_program};
 use crate::cmd::questions::request_of;
 
 /// A grading command gets this much time to start, and this much more for each reply.

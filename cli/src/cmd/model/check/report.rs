@@ -6,9 +6,9 @@ use anyhow::{Result, anyhow};
 use mesh30k_api::routes;
 use mesh30k_api::scores::{Fault, Score, ScoreRow, Verdict, results};
 use mesh30k_models_core::answer::Basis;
+use mesh30k_models_core::calls::is_virtual;
 use mesh30k_models_core::council::choose;
 use mesh30k_models_core::score::DECISIVE_QUESTIONS_MIN;
-use mesh30k_tasks_core::models::is_virtual;
 use mesh30k_terminal::{count, grouped, millis, percent};
 
 use super::Checked;

@@ -13,13 +13,13 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, Result, ensure};
 use mesh30k_api::scores::QUESTIONS_MAX;
-use mesh30k_files::if_present;
 use mesh30k_ledger::types::Hash;
 use mesh30k_models::RequestBody;
 use mesh30k_models::scores::schedule::{CHECKS_DIR, SCHEDULE_FILE, Schedule};
 use mesh30k_models_core::answer::Question;
+use mesh30k_models_core::calls::agent_name_of;
+use mesh30k_platform::files::if_present;
 use mesh30k_runtime::private_file;
-use mesh30k_tasks_core::models::agent_name_of;
 use mesh30k_types::agent_name::AgentName;
 use regex::Regex;
 use serde::{Deserialize, Serialize};
@@ -177,7 +177,7 @@ impl Folder {
 
     pub(super) fn remove_schedule(&self) -> Result<()> {
         let path = self.path.join(SCHEDULE_FILE);
-        if_present(mesh30k_files::remove(&path))
+        if_present(mesh30k_platform::files::remove(&path))
             .with_context(|| format!("cannot delete {}", path.display()))?;
         Ok(())
     }

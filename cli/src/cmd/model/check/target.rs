@@ -5,7 +5,7 @@ use mesh30k_api::models::{ModelParams, ModelRow, ModelState};
 use mesh30k_api::routes;
 use mesh30k_api::scores::ScoreRow;
 use mesh30k_ledger::types::NodeId;
-use mesh30k_tasks_core::models::{agent_name_of, is_virtual};
+use mesh30k_models_core::calls::{agent_name_of, is_virtual};
 
 use crate::cmd::questions::{Pool, RequestArgs};
 use crate::exit::{RefusedError, UsageError};

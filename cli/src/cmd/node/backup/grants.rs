@@ -8,27 +8,25 @@ use std::net::SocketAddr;
 use std::path::Path;
 
 use anyhow::{Result, bail, ensure};
+use mesh30k_agents::{detach_stored_agents, restrict_stored_agents, saved_agents, unsaved_agents};
+use mesh30k_agents_core::AllowList;
 use mesh30k_api::agents::{SAVED_AGENTS_DIR, definition_file};
 use mesh30k_api::tokens::{OWNER_TOKEN_FILE, TokenRequest};
 use mesh30k_blobs::{shared_stored_pins, unshare_stored_pin};
 use mesh30k_chain::KeptMembers;
 use mesh30k_chain::database::LedgerImage;
-use mesh30k_config::datadir::CONFIG_FILE;
-use mesh30k_config::{Config, Layers, NativeSettings};
-use mesh30k_keys::identity::NodeIdentity;
+use mesh30k_home::config::datadir::CONFIG_FILE;
+use mesh30k_home::config::{Config, Layers, NativeSettings};
+use mesh30k_home::keys::identity::NodeIdentity;
+use mesh30k_home::store::Store;
+use mesh30k_home::tokens::Tokens;
 use mesh30k_ledger::keys::PublicKey;
 use mesh30k_ledger::query;
 use mesh30k_ledger::types::{Hash, MemberName, NodeId, TimeMs};
 use mesh30k_models::serving::Settings as ModelSettings;
 use mesh30k_plans::StoredPlans;
 use mesh30k_runtime::private_file;
-use mesh30k_store::Store;
-use mesh30k_tasks::attached::{
-    detach_stored_agents, restrict_stored_agents, saved_agents, unsaved_agents,
-};
 use mesh30k_tasks::{remove_stored_data_set, stored_data_sets};
-use mesh30k_tasks_core::attached::AllowList;
-use mesh30k_tokens::Tokens;
 use mesh30k_types::agent_name::AgentName;
 use mesh30k_types::host_dir::DirName;
 use serde::Serialize;
@@ -395,7 +393,7 @@ fn list_tokens_and_approvals(
 ) -> Result<Vec<Grant>> {
     let folder = dir.join(ATTACHED_DIR);
     let mut grants = Vec::new();
-    for (id, TokenRequest { name, jobs, .. }) in mesh30k_tokens::stored_grants(&folder)? {
+    for (id, TokenRequest { name, jobs, .. }) in mesh30k_home::tokens::stored_grants(&folder)? {
         // An agent's spending limit has no secret.
         if id != Tokens::of_agent(name) {
             let rights = if jobs.is_some() {
@@ -504,8 +502,7 @@ fn revoke_others(dir: &Path, grants: &[Grant]) -> Result<()> {
         SocketAddr::from(([127, 0, 0, 1], 0)),
     )?;
     // The node creates the owner token for its real address.
-    mesh30k_files::remove(&folder.join(OWNER_TOKEN_FILE))?;
-
+    mesh30k_platform::files::remove(&folder.join(OWNER_TOKEN_FILE))?;
     let plans = StoredPlans::open(dir)?;
     let mut agents = Vec::new();
     for grant in grants.iter().filter(|grant| !grant.is_kept) {

@@ -7,15 +7,15 @@ use std::os::unix::ffi::OsStrExt as _;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, Result, bail, ensure};
-use mesh30k_config::{Layers, datadir};
-use mesh30k_files::{Access, TEMPORARY_SUFFIX, if_present};
-use mesh30k_keys::keystore::SealedReader;
+use mesh30k_home::config::{Layers, datadir};
+use mesh30k_home::keys::keystore::SealedReader;
 use mesh30k_ledger::types::{NetworkKind, TimeMs};
+use mesh30k_node::backup::archive::{self, Manifest, STORE_ID_FILE};
 use mesh30k_node::data_format;
+use mesh30k_platform::files::{Access, TEMPORARY_SUFFIX, if_present};
 use mesh30k_runtime::clock;
 use serde_json::json;
 
-use super::archive::{self, Manifest, STORE_ID_FILE};
 use super::grants::{self, Grant};
 use crate::claim;
 use crate::confirm::is_confirmed;
@@ -154,9 +154,13 @@ fn running_original(manifest: &Manifest) -> Result<Option<u32>> {
 /// Turns the extracted files into a node.
 fn complete(dir: &Path, manifest: &Manifest, is_alone: bool) -> Result<()> {
     if is_alone {
-        mesh30k_files::create(&dir.join(datadir::ONLY_MEMBER_MARKER), &[], Access::Owner)?;
+        mesh30k_platform::files::create(
+            &dir.join(datadir::ONLY_MEMBER_MARKER),
+            &[],
+            Access::Owner,
+        )?;
     }
-    Ok(mesh30k_files::create(
+    Ok(mesh30k_platform::files::create(
         &dir.join(datadir::CONFIG_FILE),
         manifest.config.as_bytes(),
         Access::Owner,

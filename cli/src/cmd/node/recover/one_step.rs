@@ -4,8 +4,8 @@ use std::sync::Arc;
 
 use anyhow::{Context as _, Result, bail, ensure};
 use clap::Args;
-use mesh30k_chain::member_recovery::{self, Action, AskError, RecoveryPlan, Reply};
-use mesh30k_config::Config;
+use mesh30k_chain::recovery::member_recovery::{self, Action, AskError, RecoveryPlan, Reply};
+use mesh30k_home::config::Config;
 use mesh30k_ledger::types::MemberName;
 use mesh30k_node::Node;
 use serde_json::json;

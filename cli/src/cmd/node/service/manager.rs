@@ -5,11 +5,11 @@ use std::process::{Command, Stdio};
 use std::{env, fs};
 
 use anyhow::{Context as _, Result, anyhow, ensure};
+use mesh30k_terminal::sentence;
 use rustix::process::geteuid;
 
 use super::unit::Unit;
 use crate::files::replace;
-use crate::output::sentence;
 
 const IS_LAUNCHD: bool = mesh30k_platform::IS_MACOS;
 

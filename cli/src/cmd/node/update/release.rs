@@ -3,11 +3,10 @@
 
 use anyhow::{Context as _, Result, ensure};
 use mesh30k_ledger::types::TimeMs;
+use mesh30k_terminal::from_now;
 use minisign_verify::{PublicKey, Signature};
 use semver::Version;
 use sha2::{Digest as _, Sha256};
-
-use crate::output::from_now;
 
 pub(super) const ARCHIVE: &str = "tar.xz";
 pub(super) const PACKAGE: &str = "deb";

@@ -12,14 +12,14 @@ use std::path::{Path, PathBuf};
 use anyhow::{Context as _, Result};
 use mesh30k_api::tasks::NativeProgram;
 use mesh30k_client::blobs::{LocalEntry, LocalTree};
-use mesh30k_files::confined::is_hidden;
 use mesh30k_native::environment::glibc_minor;
+use mesh30k_platform::files::confined::is_hidden;
 use serde::{Deserialize, Serialize};
 
 use super::files::has_build_file;
 use super::installed::{Origin, Package, Prefix, Site};
 use super::snapshot::Copied;
-use crate::cmd::task::tree::{Mounts, project_files, summary};
+use crate::cmd::task::input::tree::{Mounts, project_files, summary};
 use crate::files::{cache_folder, replace};
 use crate::output::note;
 

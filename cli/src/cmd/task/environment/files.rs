@@ -17,6 +17,7 @@ use mesh30k_client::blobs::{LocalEntry, LocalTree};
 use mesh30k_ledger::types::Hash;
 use mesh30k_native::environment::{CondaSolution, LocalTools, Manifest, PythonVersion, Wheel};
 use mesh30k_native::remove_tree;
+use mesh30k_terminal::read_text;
 use mesh30k_types::failure::{Failure, FailureCode};
 use mesh30k_types::native::{ENVIRONMENT_BYTES_MAX, EnvironmentKind};
 use toml::Table;
@@ -26,8 +27,7 @@ use super::cache::Entry;
 use super::index::{Index, Release};
 use super::installed::{Prefix, Stamp, python_version};
 use super::snapshot::{self, Copied, Snapshot};
-use crate::cmd::task::tree::{project_files, repository_top};
-use crate::files::read_text;
+use crate::cmd::task::input::tree::{project_files, repository_top};
 use crate::output::note;
 
 pub(super) const PYPROJECT: &str = "pyproject.toml";

@@ -17,7 +17,7 @@ use sha2::{Digest as _, Sha256};
 use url::Url;
 
 use super::conda::CONDA_META;
-use crate::cmd::task::tree::is_environment;
+use crate::cmd::task::input::tree::is_environment;
 use crate::files::read_if_present;
 
 const PYVENV: &str = "pyvenv.cfg";

@@ -25,7 +25,7 @@ use super::editable::{self, Editable};
 use super::index::Index;
 use super::installed::{Origin, Package, Prefix, Site, record_hash};
 use super::wheel::WheelWriter;
-use crate::cmd::task::tree::summary;
+use crate::cmd::task::input::tree::summary;
 use crate::output::note;
 
 /// The package that holds the files that belong to no other one.

@@ -5,12 +5,12 @@ use std::path::PathBuf;
 use anyhow::{Result, ensure};
 use clap::{ArgGroup, Args};
 use mesh30k_client::ssh_agent::{SshAgentKey, parse_public_key};
-use mesh30k_keys::keystore::{Kdf, KeyEntry, KeyKind, KeyName};
+use mesh30k_home::keys::keystore::{Kdf, KeyEntry, KeyKind, KeyName};
 use mesh30k_ledger::key_policy::{KeyPolicy, MAX_KEYS};
 use mesh30k_ledger::keys::PublicKey;
+use mesh30k_terminal::read_text;
 
 use crate::exit::UsageError;
-use crate::files::read_text;
 use crate::output::note;
 use crate::session::Session;
 

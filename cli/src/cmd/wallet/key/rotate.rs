@@ -4,7 +4,7 @@
 use anyhow::{Context as _, Result, ensure};
 use mesh30k_api::routes;
 use mesh30k_client::wallet::Wallet;
-use mesh30k_keys::keystore::{KeyKind, KeyName, Keystore};
+use mesh30k_home::keys::keystore::{KeyKind, KeyName, Keystore};
 use mesh30k_ledger::key_policy::KeyPolicy;
 use mesh30k_ledger::keys::{PublicKey, SecretKey};
 use mesh30k_ledger::operation::{Operation, RotateKey};

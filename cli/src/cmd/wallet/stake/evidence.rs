@@ -3,8 +3,8 @@
 use anyhow::Result;
 use mesh30k_api::routes;
 use mesh30k_chain::{EvidenceKind, EvidenceRow, EvidenceState};
+use mesh30k_terminal::or_dash;
 
-use crate::output::or_dash;
 use crate::render::Output;
 use crate::session::Session;
 

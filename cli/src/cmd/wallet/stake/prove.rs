@@ -8,10 +8,10 @@ use clap::Args;
 use mesh30k_chain::offences::offences;
 use mesh30k_ledger::finality::{SignedMessageKind, SigningSlot};
 use mesh30k_ledger::operation::{Operation, ProveEquivocation};
+use mesh30k_terminal::{or_dash, read_text, sentence};
 
 use crate::exit::UsageError;
-use crate::files::read_text;
-use crate::output::{note, or_dash, sentence};
+use crate::output::note;
 use crate::render::{Output, emit_line};
 use crate::session::{NODE_KEY, Session};
 

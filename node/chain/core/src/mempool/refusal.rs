@@ -2,10 +2,10 @@
 
 use mesh30k_ledger::types::{AccountId, Uftns};
 
+use super::member_rates::RATE_KB_PER_S;
+use super::state_quota::OPEN_PROPOSALS_MAX;
 use super::{ACCOUNT_TRANSACTIONS_MAX, POOL_TRANSACTIONS_MAX, VALIDITY_MAX_MS};
-use crate::member_rates::RATE_KB_PER_S;
 use crate::share::Share;
-use crate::state_quota::OPEN_PROPOSALS_MAX;
 
 /// Maximum time until a transaction expires, in hours.
 const VALIDITY_MAX_H: u64 = VALIDITY_MAX_MS / 3_600_000;

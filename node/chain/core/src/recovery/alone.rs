@@ -27,8 +27,8 @@ use mesh30k_ledger::validator_set_change::{
 };
 
 use super::statement::{StatementError, unfinal};
-use crate::core::Finalized;
 use crate::store::{FinalBlock, LedgerStore, StoredBlock};
+use crate::validator::core::Finalized;
 
 /// The reason why a node cannot recover the chain alone. The store is unchanged.
 #[derive(Debug, thiserror::Error)]

@@ -12,9 +12,9 @@ use mesh30k_ledger::state::{Overlay, StateError};
 use mesh30k_ledger::types::{Hash, Height, TimeMs};
 
 use super::alone::final_block;
-use crate::core::Finalized;
 use crate::restart::{Restart, RestartContext, RestartRefused, SignedRestart};
 use crate::store::{LedgerStore, StoredBlock};
+use crate::validator::core::Finalized;
 
 /// An error from preparing or applying a restart command.
 #[derive(Debug, thiserror::Error)]

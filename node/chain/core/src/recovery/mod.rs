@@ -6,9 +6,15 @@
 //!
 //! A member of a private mesh needs no statements, and calls [`recover_alone`]. So does the only
 //! validator of a public network, if it is also the only operator.
+//!
+//! [`follower`] recovers a running node that missed the restart, and [`fork_choice`] chooses
+//! between the branches that restarts create.
 
 mod alone;
 mod apply;
+pub(crate) mod branch;
+pub(crate) mod follower;
+pub(crate) mod fork_choice;
 mod statement;
 
 pub use alone::{RecoverAloneError, is_sole_authority, recover_alone};

@@ -2,7 +2,7 @@ use mesh30k_ledger::finality::{Header, Phase, SignedVote, Validator, Vote};
 use mesh30k_ledger::types::{AccountId, NodeId};
 
 use super::*;
-use crate::recovery_follower::tests::OPERATORS;
+use crate::recovery::follower::tests::OPERATORS;
 
 const NOW: TimeMs = TimeMs(1_000);
 

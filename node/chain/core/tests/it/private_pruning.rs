@@ -3,8 +3,9 @@
 
 use std::collections::BTreeSet;
 
+use mesh30k_chain_core::admission_digest;
 use mesh30k_chain_core::{
-    Branch, LedgerStore, Share, ValidatorSetProof, admission_digest, recover_alone, undo_admission,
+    Branch, LedgerStore, Share, ValidatorSetProof, recover_alone, undo_admission,
 };
 use mesh30k_consensus::finality::snapshot::Assembler;
 use mesh30k_ledger::authority::Authority;

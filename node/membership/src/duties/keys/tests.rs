@@ -3,8 +3,8 @@
 use std::collections::BTreeSet;
 
 use mesh30k_api::status::DutyState;
-use mesh30k_keys::host_keys::Generation;
-use mesh30k_keys::identity::NodeIdentity;
+use mesh30k_home::keys::host_keys::Generation;
+use mesh30k_home::keys::identity::NodeIdentity;
 use mesh30k_ledger::keys::SecretKey;
 use mesh30k_ledger::operation::RotateKey;
 use mesh30k_ledger::types::{AgentId, TimeMs};

@@ -354,7 +354,7 @@ fn reads_genesis_with_bom_and_crlf() {
         format!("\u{feff}{}\r\n", serde_json::to_string(&genesis).unwrap()),
     )
     .unwrap();
-    let mut config = mesh30k_config::Layers::new().finish().unwrap();
+    let mut config = mesh30k_home::config::Layers::new().finish().unwrap();
     config.network.genesis = file.path().to_owned();
     assert_eq!(config.genesis().unwrap().hash(), genesis.hash());
 }

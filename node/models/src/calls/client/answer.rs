@@ -1,8 +1,8 @@
 //! An answer that is being read.
 
 use mesh30k_api::models::ModelBill;
+use mesh30k_models_core::calls::Head;
 use mesh30k_tasks::call_log::CallEntry;
-use mesh30k_tasks_core::models::Head;
 use mesh30k_types::failure::Failure;
 use tokio::sync::mpsc::Receiver;
 

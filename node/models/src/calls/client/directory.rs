@@ -9,16 +9,16 @@ use mesh30k_api::models::ModelRow;
 use mesh30k_ledger::types::{AgentId, Hash, NodeId, Skill, TimeMs, Uftns};
 use mesh30k_membership_core::agent_state::AgentState;
 use mesh30k_membership_core::registry::{Breadth, Query, RegistryView, Search, draw};
+use mesh30k_models_core::calls::{
+    Fit, ModelAddress, Outages, Owners, Rating, RequestNeeds, agent_name_of,
+};
 use mesh30k_runtime::clock::monotonic;
 use mesh30k_runtime::supervise::spawn;
 use mesh30k_tasks::engine::{AGENT_RATE_FACTOR, Context, Narrowed};
-use mesh30k_tasks_core::models::{
-    Fit, ModelAddress, Outages, Owners, Rating, RequestNeeds, agent_name_of,
-};
+use mesh30k_tasks_core::placement::sybil::median_price;
 use mesh30k_tasks_core::placement::{PlacementError, PlacementRequest};
 use mesh30k_tasks_core::schedule::net_mg_per_kwh;
 use mesh30k_tasks_core::spec::{AgentQuery, Pool, Prefer};
-use mesh30k_tasks_core::sybil::median_price;
 use mesh30k_types::agent_name::AgentName;
 use mesh30k_types::failure::{Failure, FailureCode};
 use parking_lot::Mutex;

@@ -4,12 +4,12 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use mesh30k_agents::one_line;
 use mesh30k_ledger::types::{AgentId, NodeId};
 use mesh30k_p2p::{MAX_IN_FLIGHT, RequestError};
 use mesh30k_runtime::lanes;
 use mesh30k_runtime::request::{CallOptions, Request, call_with};
 use mesh30k_tasks::Services;
-use mesh30k_tasks::attached::one_line;
 use mesh30k_types::failure::Failure;
 use parking_lot::Mutex;
 use tokio::sync::Semaphore;

@@ -29,22 +29,23 @@ use std::sync::atomic::{AtomicU32, AtomicU64};
 
 use bytes::Bytes;
 use futures::FutureExt as _;
+use mesh30k_agents::Attached;
+use mesh30k_agents_core::Endpoint;
 use mesh30k_api::models::{ModelBill, ModelRow, ModelState};
 use mesh30k_api::search::DescribedRow;
 use mesh30k_api::tokens::CallSettings;
 use mesh30k_ledger::query;
 use mesh30k_ledger::types::{AccountId, AgentId, Hash, MemberName, NodeId, Uftns};
+use mesh30k_models_core::calls::{
+    MODEL_ID_BYTES_MAX, ModelAddress, Owners, Router, check_request_size, is_candidate,
+    large_request_bytes,
+};
 use mesh30k_runtime::clock::wall_us;
 use mesh30k_runtime::private_file::FileError;
 use mesh30k_runtime::supervise::spawn;
-use mesh30k_tasks::attached::Attached;
 use mesh30k_tasks::call_log::CallLog;
 use mesh30k_tasks::engine::Context;
-use mesh30k_tasks_core::caller::{Caller, Payer};
-use mesh30k_tasks_core::models::{
-    Endpoint, MODEL_ID_BYTES_MAX, ModelAddress, Owners, Router, check_request_size, is_candidate,
-    large_request_bytes,
-};
+use mesh30k_types::caller::{Caller, Payer};
 use mesh30k_types::failure::{Failure, FailureCode};
 use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, watch};

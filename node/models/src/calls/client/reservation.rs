@@ -3,13 +3,13 @@
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
+use mesh30k_agents_core::{Usage, token_price};
 use mesh30k_ledger::query;
 use mesh30k_ledger::rejection::HOW_TO_GET_FUNDS;
 use mesh30k_ledger::types::Uftns;
+use mesh30k_models_core::calls::PIECE_TOKENS_MAX;
 use mesh30k_tasks::{TaskError, blocking};
-use mesh30k_tasks_core::attached::Usage;
-use mesh30k_tasks_core::caller::Payer;
-use mesh30k_tasks_core::models::{PIECE_TOKENS_MAX, token_price};
+use mesh30k_types::caller::Payer;
 use mesh30k_types::failure::{Failure, FailureCode};
 
 use super::Shared;

@@ -8,23 +8,23 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use mesh30k_agents::one_line;
+use mesh30k_agents_core::{Usage, token_price};
 use mesh30k_api::models::ModelBill;
 use mesh30k_ledger::features::carbon::Footprint;
 use mesh30k_ledger::features::pricing::Price;
 use mesh30k_ledger::query;
 use mesh30k_ledger::types::{AgentId, Hash, NetworkKind, NodeId, Purpose, SpanMs, TimeMs, Uftns};
+use mesh30k_models_core::calls::{
+    ANSWER_BYTES_MAX, CREDIT_TOKENS, Fit, Format, Head, Meter, ModelAddress, PIECE_TOKENS_MAX,
+    Prompt, RequestNeeds,
+};
 use mesh30k_runtime::clock::monotonic;
 use mesh30k_runtime::supervise::spawn;
 use mesh30k_sandbox::energy::Energy;
-use mesh30k_tasks::attached::one_line;
 use mesh30k_tasks::call_log::LoggedCall;
 use mesh30k_tasks::engine::FreeAnswer;
 use mesh30k_tasks::now;
-use mesh30k_tasks_core::attached::Usage;
-use mesh30k_tasks_core::models::{
-    ANSWER_BYTES_MAX, CREDIT_TOKENS, Fit, Format, Head, Meter, ModelAddress, PIECE_TOKENS_MAX,
-    Prompt, RequestNeeds, token_price,
-};
 use mesh30k_tasks_core::status::{ModelCallStatus, TaskState};
 use mesh30k_types::failure::{Failure, FailureCode, Retry};
 use tokio::sync::mpsc::Sender;
@@ -920,8 +920,8 @@ fn believed_us(completed: &Completed, observed: Duration, kind: NetworkKind) -> 
 
 #[cfg(test)]
 mod tests {
-    use mesh30k_tasks_core::models::Router;
-    use mesh30k_tasks_core::recent_failures::RecentFailures;
+    use mesh30k_models_core::calls::Router;
+    use mesh30k_tasks_core::schedule::recent_failures::RecentFailures;
 
     use super::*;
 

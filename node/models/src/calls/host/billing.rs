@@ -2,12 +2,13 @@
 
 use std::collections::BTreeMap;
 
+use mesh30k_agents_core::token_price;
 use mesh30k_ledger::features::escrow::{EnergyMethod, ModelCalls, TaskReceipt, TaskReport};
 use mesh30k_ledger::types::{AccountId, Hash, Skill, TimeMs, TxId};
+use mesh30k_models_core::calls::Tab;
 use mesh30k_payments::is_for_tokens;
 use mesh30k_runtime::clock::monotonic;
 use mesh30k_sandbox::energy::Energy;
-use mesh30k_tasks_core::models::{Tab, token_price};
 use mesh30k_types::failure::Failure;
 
 use super::ModelHost;

@@ -1,9 +1,9 @@
 //! The state of one call on its host.
 
+use mesh30k_agents_core::Usage;
 use mesh30k_ledger::types::{AccountId, Hash, TimeMs};
+use mesh30k_models_core::calls::{Format, Head, Load, Outbox, Tab, Upload};
 use mesh30k_runtime::clock::monotonic;
-use mesh30k_tasks_core::attached::Usage;
-use mesh30k_tasks_core::models::{Format, Head, Load, Outbox, Tab, Upload};
 use mesh30k_types::failure::Failure;
 use tokio::sync::watch;
 

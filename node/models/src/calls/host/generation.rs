@@ -3,18 +3,18 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use mesh30k_agents::{Chunk, Origin, Pending};
+use mesh30k_agents_core::{Offer, OfferKind, Usage};
 use mesh30k_ledger::types::{AccountId, AgentId, Hash, NodeId};
+use mesh30k_models_core::calls::{
+    ANSWER_BYTES_MAX, Head, Meter, ModelState, Prompt, check_request_size, transfer_time_max,
+};
+use mesh30k_models_core::checks::Output;
 use mesh30k_runtime::clock::{monotonic, monotonic_us};
 use mesh30k_runtime::telemetry::TaskOutcome;
 use mesh30k_sandbox::energy::Energy;
 use mesh30k_sandbox::{Grant, StartGate};
-use mesh30k_tasks::attached::{Chunk, Origin, Pending};
 use mesh30k_tasks::engine::ListedJob;
-use mesh30k_tasks_core::attached::{Offer, OfferKind, Usage};
-use mesh30k_tasks_core::checks::Output;
-use mesh30k_tasks_core::models::{
-    ANSWER_BYTES_MAX, Head, Meter, ModelState, Prompt, check_request_size, transfer_time_max,
-};
 use mesh30k_types::failure::Failure;
 use tokio::sync::watch;
 use tokio::time::{sleep, timeout};

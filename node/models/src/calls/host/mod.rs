@@ -12,10 +12,12 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures::FutureExt as _;
+use mesh30k_agents_core::Usage;
 use mesh30k_api::jobs::JobKind;
 use mesh30k_ledger::codec::encode;
 use mesh30k_ledger::features::topology::NodeRecord;
 use mesh30k_ledger::types::{AgentId, Hash, NodeId, Skill, SpanMs};
+use mesh30k_models_core::calls::{Load, ModelInfo, Upload, large_request_bytes};
 use mesh30k_p2p::{Inbound, Inbox};
 use mesh30k_payments::UnpaidTime;
 use mesh30k_runtime::access;
@@ -26,8 +28,6 @@ use mesh30k_runtime::supervise::spawn;
 use mesh30k_sandbox::StartGate;
 use mesh30k_tasks::Services;
 use mesh30k_tasks::engine::{Access, AgentAccess, Context, Executor, Host, NewJob};
-use mesh30k_tasks_core::attached::Usage;
-use mesh30k_tasks_core::models::{Load, ModelInfo, Upload, large_request_bytes};
 use mesh30k_types::agent_name::AgentName;
 use mesh30k_types::failure::Failure;
 use mesh30k_types::native::Capacity;
@@ -589,7 +589,7 @@ impl State {
 #[cfg(test)]
 mod tests {
     use mesh30k_ledger::types::{AccountId, Uftns};
-    use mesh30k_tasks_core::models::{INLINE_BYTES_MAX, REQUEST_BYTES_MAX};
+    use mesh30k_models_core::calls::{INLINE_BYTES_MAX, REQUEST_BYTES_MAX};
 
     use super::*;
 

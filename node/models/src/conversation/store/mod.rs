@@ -5,12 +5,12 @@ use std::io;
 use std::sync::Arc;
 
 use mesh30k_api::conversations::{Change, ConversationRow, Partner, TranscriptEntry};
+use mesh30k_home::store::{Log, LogReader, Store, StoreError, Table};
 use mesh30k_ledger::types::{TimeMs, Uftns};
 use mesh30k_runtime::clock;
-use mesh30k_store::{Log, LogReader, Store, StoreError, Table};
 use mesh30k_tasks::gate;
-use mesh30k_tasks_core::caller::Caller;
 use mesh30k_types::agent_name::AgentName;
+use mesh30k_types::caller::Caller;
 use parking_lot::Mutex;
 use serde_json::value::RawValue;
 use tokio::sync::{OwnedMutexGuard, Semaphore};

@@ -5,10 +5,10 @@ use std::io;
 use std::time::Duration;
 
 use futures::future::join_all;
+use mesh30k_agents_core::AllowList;
 use mesh30k_api::models::ModelRow;
 use mesh30k_ledger::query;
 use mesh30k_ledger::types::{AccountId, NodeId, plain_line};
-use mesh30k_tasks_core::attached::AllowList;
 use mesh30k_types::failure::Failure;
 use tokio::net::UnixStream;
 
@@ -268,9 +268,9 @@ fn may_lend(allow: &AllowList, owner: &AccountId, account: &AccountId) -> bool {
 mod tests {
     use std::path::Path;
 
+    use mesh30k_agents_core::Allowed;
     use mesh30k_ledger::types::AgentId;
-    use mesh30k_tasks_core::attached::Allowed;
-    use mesh30k_tasks_core::models::ModelKind;
+    use mesh30k_models_core::calls::ModelKind;
     use mesh30k_types::failure::FailureCode;
 
     use super::*;

@@ -7,11 +7,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use mesh30k_ledger::types::TimeMs;
+use mesh30k_models_core::calls::ModelState;
 use mesh30k_platform::process::PrivateUsage;
 use mesh30k_runtime::clock::monotonic;
 use mesh30k_runtime::supervise::{spawn, spawn_restarted};
 use mesh30k_tasks::{GpuNeed, ModelNeeds, Pressure, blocking};
-use mesh30k_tasks_core::models::ModelState;
 use mesh30k_types::failure::Failure;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::{UnixListener, UnixStream};

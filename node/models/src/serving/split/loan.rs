@@ -7,8 +7,8 @@
 use std::io::ErrorKind;
 use std::time::Duration;
 
-use mesh30k_tasks_core::json::parse_untrusted;
 use mesh30k_types::failure::Failure;
+use mesh30k_types::json::parse_untrusted;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};

@@ -2,8 +2,8 @@
 
 use std::ops::RangeInclusive;
 
-use mesh30k_tasks_core::checks::{Check, Checks, ChecksError, Rule};
-use mesh30k_tasks_core::models::{COUNCIL, is_virtual, virtual_model};
+use mesh30k_models_core::calls::{COUNCIL, is_virtual, virtual_model};
+use mesh30k_models_core::checks::{Check, Checks, ChecksError, Rule};
 use mesh30k_types::blob::check_path;
 use mesh30k_types::job::{JobError, MOUNTS_MAX, OUTPUT_DIR, TEMP_DIR};
 

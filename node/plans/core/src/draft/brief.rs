@@ -2,10 +2,10 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use mesh30k_agents_core::keywords::Keywords;
+use mesh30k_agents_core::{Description, InputSchema};
 use mesh30k_ledger::types::Uftns;
-use mesh30k_tasks_core::attached::{Description, InputSchema};
-use mesh30k_tasks_core::checks::find_secret;
-use mesh30k_tasks_core::keywords::Keywords;
+use mesh30k_models_core::checks::find_secret;
 
 use crate::catalog::Catalog;
 

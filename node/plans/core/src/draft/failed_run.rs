@@ -1,7 +1,7 @@
 //! The failed run from which a new draft starts.
 
 use mesh30k_ledger::types::Hash;
-use mesh30k_tasks_core::checks::find_secret;
+use mesh30k_models_core::checks::find_secret;
 use serde_json::Value as Json;
 
 use super::prompt::message;

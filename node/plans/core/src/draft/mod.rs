@@ -30,7 +30,7 @@ mod tests;
 mod writer;
 
 use mesh30k_ledger::types::visible;
-use mesh30k_tasks_core::json::count_values;
+use mesh30k_types::json::count_values;
 use serde_json::{Map, Value as Json, json};
 
 pub use self::brief::{Brief, Column, DescribedAgent, GivenFile};

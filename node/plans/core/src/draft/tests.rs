@@ -1,5 +1,5 @@
+use mesh30k_agents_core::Tool;
 use mesh30k_ledger::types::Uftns;
-use mesh30k_tasks_core::attached::Tool;
 use proptest::prelude::*;
 use proptest::sample::Index;
 

@@ -7,7 +7,7 @@ use std::io::Read as _;
 use std::path::{Path, PathBuf};
 
 use mesh30k_api::tokens::OWNER_TOKEN_FILE;
-use mesh30k_files::confined::{ConfinedDir, ConfinedError, Rules, is_hidden};
+use mesh30k_platform::files::confined::{ConfinedDir, ConfinedError, Rules, is_hidden};
 
 use crate::error::ToolError;
 

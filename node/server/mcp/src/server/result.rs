@@ -4,8 +4,8 @@ use std::path::Path;
 
 use mesh30k_api::calls::{CallResult, CallRow, CallState, Content, ProgramOutput};
 use mesh30k_api::routes;
-use mesh30k_files::project::ProjectCheck;
 use mesh30k_ledger::types::Hash;
+use mesh30k_platform::files::project::ProjectCheck;
 use mesh30k_runtime::supervise::spawn_blocking;
 use mesh30k_types::output::PathSample;
 use mesh30k_types::result_names::{UNTRUSTED, safe_path};

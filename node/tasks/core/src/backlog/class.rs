@@ -6,12 +6,12 @@ use mesh30k_ledger::codec::encode;
 use mesh30k_ledger::types::{Hash, NetworkKind, TimeMs};
 
 use crate::dispatch::Coverage;
-use crate::person::Person;
-use crate::recent_failures::RecentFailures;
 use crate::record::Submission;
-use crate::retries::Retries;
+use crate::schedule::recent_failures::RecentFailures;
+use crate::schedule::retries::Retries;
 use crate::schedule::{Candidate, CandidateId, Scheduler};
 use crate::spec::Program;
+use crate::users::person::Person;
 
 /// The tasks that can use each other's reservations.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]

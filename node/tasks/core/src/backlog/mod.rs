@@ -40,9 +40,9 @@ pub use self::class::{Class, Demand, Displaceable, HostLoad, Hosts};
 pub use self::occupancy::{Occupancy, QueueFull, TaskKind, Weight};
 use self::probations::Probations;
 use self::window::ReadyClasses;
-use crate::person::Person;
-pub use crate::probation::ProbationHandle;
 use crate::schedule::CandidateId;
+pub use crate::schedule::probation::ProbationHandle;
+use crate::users::person::Person;
 
 /// The time until a class's next survey is a share of its age, within these bounds.
 const SURVEY_MS_MIN: u64 = 1_000;

@@ -5,8 +5,8 @@ use std::fmt;
 
 use mesh30k_ledger::codec::encode;
 use mesh30k_ledger::types::Hash;
+use mesh30k_types::caller::Payer;
 
-use crate::caller::Payer;
 use crate::record::Submission;
 use crate::spec::{PartSpec, Program, TaskOptions, TaskSpec};
 

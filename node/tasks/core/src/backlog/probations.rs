@@ -6,8 +6,8 @@ use mesh30k_ledger::types::TimeMs;
 
 use super::Class;
 use super::window::Head;
-use crate::probation::ProbationHandle;
 use crate::schedule::CandidateId;
+use crate::schedule::probation::ProbationHandle;
 
 /// A host may fail tasks faster than they are submitted, so a probation outlives its last task by
 /// this time.

@@ -1,15 +1,15 @@
 mod broken_host;
 
 use mesh30k_ledger::types::{Hash, NetworkKind, NodeId, Uftns};
+use mesh30k_types::caller::Payer;
 use proptest::prelude::*;
 
 use super::actions::{HEAD_START_MS, PAID_DRIVERS_MAX, PROBES_MAX, STARTING_MAX};
 use super::window::DEMANDS_MAX;
 use super::*;
-use crate::caller::Payer;
 use crate::dispatch::Coverage;
-use crate::recent_failures::RecentFailures;
 use crate::record::tests::submission;
+use crate::schedule::recent_failures::RecentFailures;
 use crate::schedule::{Candidate, DISPLACE_AFTER_MS};
 use crate::spec::{AgentQuery, NativeProgram, Program};
 

@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 
 use super::{Class, Demand};
-use crate::person::Person;
-use crate::reservations::RESERVATIONS_MAX;
+use crate::host::reservations::RESERVATIONS_MAX;
+use crate::users::person::Person;
 
 /// Maximum number of one person's demands in the window. It is lower if hosts would refuse that
 /// many reservations.

@@ -3,9 +3,9 @@
 use mesh30k_ledger::types::TimeMs;
 
 use super::{Action, Assignment, Dispatcher, Role, Slot};
-use crate::recent_failures::RecentFailures;
 use crate::record::TaskRecord;
 use crate::run::Phase;
+use crate::schedule::recent_failures::RecentFailures;
 use crate::schedule::{Candidate, CandidateId, Placement};
 use crate::spec::Program;
 

@@ -6,7 +6,7 @@ use mesh30k_types::failure::Failure;
 use super::{Assignment, Dispatcher, Progress};
 use crate::record::TaskRecord;
 use crate::schedule::CandidateId;
-use crate::stall::Stalls;
+use crate::schedule::stall::Stalls;
 
 impl Assignment {
     pub(super) const fn is_frozen(&self) -> bool {

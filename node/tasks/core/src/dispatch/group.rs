@@ -6,8 +6,8 @@ use mesh30k_types::failure::{Failure, FailureCode, Retry};
 
 use super::actions::UNREPEATABLE_RETURN_MS;
 use super::{Action, Dispatcher};
-use crate::recent_failures::RecentFailures;
 use crate::record::TaskRecord;
+use crate::schedule::recent_failures::RecentFailures;
 use crate::schedule::{Candidate, CandidateId};
 
 /// Maximum number of a gang's parts on one candidate.

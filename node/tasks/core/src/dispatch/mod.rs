@@ -27,14 +27,14 @@ use mesh30k_types::failure::{Failure, FailureCode};
 
 pub use self::outcomes::Verdict;
 pub use self::progress::Progress;
-use crate::preemption::Avoidance;
-use crate::probation::ProbationHandle;
 use crate::record::{FreeOrder, Submission, TaskRecord};
-use crate::retries::Retries;
 use crate::run::Phase;
+use crate::schedule::preemption::Avoidance;
+use crate::schedule::probation::ProbationHandle;
+use crate::schedule::retries::Retries;
+use crate::schedule::stall::Stalls;
 use crate::schedule::{Candidate, CandidateId, Placement, Scheduler};
 use crate::spec::Program;
-use crate::stall::Stalls;
 
 /// What the driver must do for a part.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -5,10 +5,10 @@ use mesh30k_types::failure::{Failure, FailureCode, Retry};
 use mesh30k_types::output::Exit;
 
 use super::{Dispatcher, Role, first_of};
-use crate::probation::Credibility;
-use crate::recent_failures::RecentFailures;
-use crate::retries::Penalty;
 use crate::schedule::CandidateId;
+use crate::schedule::probation::Credibility;
+use crate::schedule::recent_failures::RecentFailures;
+use crate::schedule::retries::Penalty;
 use crate::spec::Program;
 
 /// What becomes of a result.

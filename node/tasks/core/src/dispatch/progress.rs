@@ -8,9 +8,9 @@ use mesh30k_membership_core::registry::{Breadth, Shortage};
 use mesh30k_types::failure::{Failure, FailureCode};
 
 use super::Dispatcher;
+use crate::placement::sybil::CANDIDATES_MAX;
 use crate::record::TaskRecord;
 use crate::run::Phase;
-use crate::sybil::CANDIDATES_MAX;
 
 /// A task fails if no candidate has been available for this long, unless it may wait for its hosts
 /// or its agent.

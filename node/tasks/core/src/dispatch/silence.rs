@@ -5,8 +5,8 @@ use mesh30k_ledger::types::TimeMs;
 
 use super::actions::LOOKAHEAD;
 use super::{Action, Assignment, Dispatcher, Role};
-use crate::recent_failures::RecentFailures;
 use crate::run::Phase;
+use crate::schedule::recent_failures::RecentFailures;
 use crate::spec::Program;
 
 impl Dispatcher<'_> {

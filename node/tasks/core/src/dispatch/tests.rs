@@ -4,10 +4,10 @@ use mesh30k_types::output::Exit;
 use proptest::prelude::*;
 
 use super::*;
-use crate::recent_failures::RecentFailures;
 use crate::record::tests::submission;
 use crate::record::{Event, FreeOrder};
-use crate::retries::Penalty;
+use crate::schedule::recent_failures::RecentFailures;
+use crate::schedule::retries::Penalty;
 use crate::spec::NativeProgram;
 use crate::status::PartResult;
 

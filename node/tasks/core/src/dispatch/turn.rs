@@ -4,10 +4,10 @@
 use mesh30k_ledger::types::TimeMs;
 
 use super::{Action, Dispatcher};
-use crate::probation::ProbationHandle;
 use crate::record::TaskRecord;
 use crate::run::Phase;
 use crate::schedule::CandidateId;
+use crate::schedule::probation::ProbationHandle;
 
 /// A single task waits this long for a second opinion to start, unless its host keeps failing.
 const REVIEW_WAIT_MS: u64 = 10_000;

@@ -9,14 +9,14 @@ use mesh30k_types::failure::Failure;
 use super::budget::{Need, Reservation};
 use super::checkpoints::Copying;
 use super::collect::{Obtained, Verification};
+use super::run_energy::RunEnergy;
 use super::{AttemptError, AttemptId, AttemptSpec, Driver, Effects};
-use crate::group::PartStart;
-use crate::observed::TimedJob;
 use crate::order::Work;
+use crate::placement::observed::TimedJob;
 use crate::record::{Event, LiveRuns};
 use crate::run::{CallError, Delivery, Outcome, Phase, Plan, RunCommand, Started, View};
-use crate::run_energy::RunEnergy;
 use crate::safeguard::Safeguard;
+use crate::spec::group::PartStart;
 use crate::status::Stage;
 
 /// An attempt to get a part's result from one candidate.

@@ -4,6 +4,7 @@
 //! job reaches it. What the task has paid, may owe, and has reserved for these limits never exceeds
 //! its `--max-cost`. A reservation exists only in memory, and needs no transaction.
 
+use mesh30k_agents_core::{OUTPUT_BYTES_MAX, Usage};
 use mesh30k_ledger::features::pricing::ChargeTerms;
 use mesh30k_ledger::rejection::HOW_TO_GET_FUNDS;
 use mesh30k_ledger::types::Uftns;
@@ -11,7 +12,6 @@ use mesh30k_types::failure::Failure;
 
 use super::attempt::State;
 use super::{AttemptError, AttemptId, AttemptSpec, Driver, Effects, Funds};
-use crate::attached::{OUTPUT_BYTES_MAX, Usage};
 use crate::order::Work;
 use crate::record::Submission;
 

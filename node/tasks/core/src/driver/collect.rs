@@ -3,6 +3,7 @@
 
 use std::sync::Arc;
 
+use mesh30k_agents_core::Usage;
 use mesh30k_backoff::Backoff;
 use mesh30k_ledger::features::carbon::counted_energy_mj;
 use mesh30k_ledger::features::escrow::{EnergyMethod, TaskReceipt, TaskReport};
@@ -14,12 +15,11 @@ use mesh30k_types::output::Exit;
 
 use super::attempt::{Attempt, State, Wish};
 use super::budget::{cost_max, usage_max};
+use super::run_energy::{RunBounds, RunEnergy};
 use super::{AttemptError, AttemptId, AttemptSpec, Driver, Effects, FetchError, Stored};
-use crate::attached::Usage;
 use crate::order::{RunId, Work};
 use crate::record::{Charge, Event, TabId};
 use crate::run::{CallError, Delivery};
-use crate::run_energy::{RunBounds, RunEnergy};
 use crate::status::{PartResult, PartRun, Stage};
 
 /// Delay before an output that could not be stored is fetched again.

@@ -17,12 +17,12 @@ use mesh30k_types::failure::Failure;
 use mesh30k_types::output::Exit;
 use mesh30k_types::time::MeshTimeUs;
 
+use super::run_energy::RunEnergy;
 use super::spec::{AttemptError, AttemptId, AttemptSpec};
 use crate::order::RunId;
-use crate::recent_failures::RecentFailures;
 use crate::record::{Event, TabId, TaskRecord};
 use crate::run::{Delivery, Plan, RunCommand, View};
-use crate::run_energy::RunEnergy;
+use crate::schedule::recent_failures::RecentFailures;
 use crate::status::{PartResult, Stage};
 
 /// The end of an effect. `I` and `O` are [`Effects::Inputs`] and [`Effects::Output`].

@@ -7,10 +7,10 @@ use mesh30k_types::failure::Failure;
 
 use super::attempt::State;
 use super::{AttemptError, AttemptId, Cause, Driver, Effects};
-use crate::group::{Decision, start_time};
 use crate::record::Event;
-use crate::retries::Penalty;
 use crate::run::{CallError, Phase, RunCommand};
+use crate::schedule::retries::Penalty;
+use crate::spec::group::{Decision, start_time};
 use crate::status::Stage;
 
 /// Whether hosts may hear of a gang's start time. They may only once it is on disk.

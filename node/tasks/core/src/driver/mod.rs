@@ -45,6 +45,7 @@ mod ending;
 mod group;
 mod outcomes;
 mod payments;
+pub mod run_energy;
 mod spec;
 mod syncs;
 
@@ -62,12 +63,12 @@ use self::payments::Payments;
 pub use self::spec::{AttemptError, AttemptId, AttemptSpec, Target};
 use self::syncs::{Syncs, Unsynced};
 use crate::dispatch::{Action, Coverage, Dispatcher, Progress, first_of};
-use crate::group::Barrier;
 use crate::order::Work;
 use crate::record::{Event, FreeOrder, Submission};
 use crate::run::{Phase, RunCommand};
 use crate::schedule::{CandidateId, Placement};
-use crate::secrets::Secrets;
+use crate::spec::group::Barrier;
+use crate::spec::secrets::Secrets;
 use crate::status::Stage;
 
 /// The start of a run is stored once it has run for this long. That of a shorter one follows from

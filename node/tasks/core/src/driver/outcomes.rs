@@ -7,9 +7,9 @@ use super::collect::Obtained;
 use super::{AttemptError, AttemptId, Cause, Driver, Effects, Outcome};
 use crate::dispatch::Verdict;
 use crate::record::Event;
-use crate::retries::Penalty;
 use crate::run::{CallError, RunCommand};
 use crate::schedule::CandidateId;
+use crate::schedule::retries::Penalty;
 use crate::status::Stage;
 
 impl<E: Effects> Driver<'_, E> {

@@ -9,6 +9,7 @@ use mesh30k_ledger::types::{
 };
 use mesh30k_types::agent_name::AgentName;
 use mesh30k_types::blob::BlobRef;
+use mesh30k_types::caller::{Caller, Payer};
 use mesh30k_types::checkpoint::Checkpoint;
 use mesh30k_types::failure::Failure;
 use mesh30k_types::job::Job;
@@ -16,14 +17,13 @@ use mesh30k_types::native::ResourceRequest;
 use mesh30k_types::time::MeshTimeUs;
 use serde::{Deserialize, Serialize};
 
-use crate::caller::{Caller, Payer};
-use crate::group::PartStart;
 use crate::order::native_module;
-use crate::person::Person;
 use crate::record::{Charge, FreeOrder, Invoice, Settlement, TabId};
 use crate::schedule::{Candidate, CandidateId};
+use crate::spec::group::PartStart;
 use crate::spec::{AgentQuery, Program, TaskSpec, Verify};
 use crate::status::{PartResult, Stage, TaskState};
+use crate::users::person::Person;
 
 /// The first entry of a journal: the task, and what the node decided when it accepted the task.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -155,7 +155,7 @@ impl Submission {
     }
 }
 
-/// What a task has [inherited](crate::inheritance) from its dependencies.
+/// What a task has [inherited](crate::spec::inheritance) from its dependencies.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Inherited {
     /// `None` if there are no files.

@@ -8,8 +8,8 @@ use mesh30k_types::failure::Failure;
 use mesh30k_types::time::MeshTimeUs;
 
 use super::TaskRecord;
-use crate::group::{GroupStatus, PartStart};
 use crate::spec::TaskSpec;
+use crate::spec::group::{GroupStatus, PartStart};
 use crate::status::Stage;
 
 #[derive(Clone, Debug)]

@@ -4,6 +4,7 @@ use mesh30k_ledger::features::pricing::Price;
 use mesh30k_ledger::records::Regions;
 use mesh30k_ledger::types::{AccountId, AgentId};
 use mesh30k_types::blob::BlobRef;
+use mesh30k_types::caller::Caller;
 use mesh30k_types::checkpoint::Checkpoint;
 use mesh30k_types::host_dir::HostDir;
 use mesh30k_types::job::{JobError, Limits};
@@ -11,13 +12,12 @@ use mesh30k_types::output::Exit;
 use mesh30k_types::test_support::{context, key};
 
 use super::*;
-use crate::caller::Caller;
+use crate::placement::trust::{CERTAIN_PPM, HostOwner, Trust};
 use crate::schedule::CandidateId;
 use crate::spec::{
     AgentQuery, NativeProgram, PartSpec, Program, SpecError, TaskOptions, TaskSpec, Verify,
     WasmProgram,
 };
-use crate::trust::{CERTAIN_PPM, HostOwner, Trust};
 
 const AT: TimeMs = TimeMs(1);
 const ESCROW: Hash = Hash([9; 32]);

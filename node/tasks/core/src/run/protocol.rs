@@ -2,13 +2,13 @@
 //! delivery of a result.
 
 use borsh::{BorshDeserialize, BorshSerialize};
+use mesh30k_agents_core::Usage;
 use mesh30k_ledger::features::escrow::{TaskReceipt, TaskReport};
 use mesh30k_ledger::keys::Signature;
 use mesh30k_ledger::types::Uftns;
 use mesh30k_types::failure::Failure;
 use mesh30k_types::time::MeshTimeUs;
 
-use crate::attached::Usage;
 use crate::order::RunId;
 
 /// Maximum number of runs that one request may name.

@@ -4,6 +4,14 @@
 //! fetch, whether it must compile the module, and how long parts have taken so far. Among the
 //! candidates that finish about equally early, it takes the cheapest and then the cleanest. Parts
 //! are assigned only when a candidate has room, so faster hosts get more.
+//!
+//! The submodules keep parts away from hosts that have failed, refused or stopped them.
+
+pub mod preemption;
+pub(crate) mod probation;
+pub mod recent_failures;
+pub mod retries;
+pub mod stall;
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -68,7 +76,7 @@ pub struct Candidate {
     /// False if the intensity rests on a country that the host merely claims.
     pub is_attested: bool,
     /// False for a host that could be one of many Sybil hosts; see
-    /// [`crate::sybil::Standing::is_established`].
+    /// [`crate::placement::sybil::Standing::is_established`].
     pub is_established: bool,
     /// Number of parts that the candidate runs at the same time.
     pub slots: u32,

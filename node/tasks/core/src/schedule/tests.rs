@@ -1,9 +1,9 @@
+use mesh30k_types::failure::Failure;
 use proptest::prelude::*;
 
+use super::recent_failures::RecentFailures;
+use super::retries::{Penalty, Retries};
 use super::*;
-use crate::recent_failures::RecentFailures;
-use crate::retries::{Penalty, Retries};
-use mesh30k_types::failure::Failure;
 
 pub(crate) fn host(node: u64) -> Candidate {
     Candidate {

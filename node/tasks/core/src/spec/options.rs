@@ -3,8 +3,8 @@
 use mesh30k_ledger::features::escrow::Mandate;
 use mesh30k_ledger::transaction::MAX_SIGNATURES;
 
+use super::group::GROUP_PARTS_MAX;
 use super::{NAME_BYTES_MAX, SpecError, TaskOptions};
-use crate::group::GROUP_PARTS_MAX;
 
 /// Maximum number of hosts that a task names. It is enough for the largest group.
 const HOSTS_MAX: usize = GROUP_PARTS_MAX;

@@ -1,52 +1,31 @@
 //! The helper process. It has at most one [`sandbox`], and every one of its descendants belongs to
 //! that.
 //!
-//! A sandbox consists of a [`workspace`] and an [`init`] process, which the helper controls through
-//! [`spawn`]. The [`supervisor`] watches a running part, and [`archive`] collects its output.
-//! [`exposure`] decides which paths it sees, and [`bubblewrap`] or [`landlock`] enforces that.
-//! [`working_dir`] decides where it sees its own files, and [`pids`] which process ids it gets.
-//! [`seccomp`] denies system calls, or passes them to the [`broker`] if the decision depends on a
-//! path or an address. [`image`] unpacks container images, and runs jobs in them.
+//! A sandbox consists of a workspace and an [`init`] process, which the helper controls through
+//! [`spawn`]. The [`supervisor`] watches a running part, and init starts a [`shell`] in it on
+//! request.
 //!
-//! For a job's tunnels, [`interface`] sets up its addresses, the [`router`] decides where its
-//! connections go, init starts a [`shell`], and [`idle`] ends a job that nobody uses.
+//! - [`confinement`] decides which paths, system calls and addresses the part can reach.
+//! - [`limits`] measures and limits what it uses.
+//! - [`files`] fills the workspace, and collects the output.
+//! - [`checkpoint`] takes snapshots of its files.
 
-mod archive;
-mod broker;
-mod bubblewrap;
-mod caches;
-mod caller;
-mod cgroup;
-mod changes;
 mod channel;
 mod checkpoint;
 pub(crate) mod command_line;
-mod cpu;
-mod disk;
-mod exposure;
+mod confinement;
+mod files;
 mod hold;
-mod idle;
-mod image;
 mod init;
-mod inputs;
-mod interface;
-mod landlock;
-mod log;
-mod memory;
-mod network;
-mod pids;
+mod limits;
 mod processes;
-mod router;
 mod sandbox;
-mod seccomp;
 pub(crate) mod server;
 mod shell;
 mod spawn;
 mod supervisor;
 mod sys;
 mod user;
-mod working_dir;
-mod workspace;
 
 use std::fmt;
 use std::io::{self, Write as _};
@@ -57,6 +36,8 @@ use rustix::fs::Mode;
 use rustix::process::{self, Resource, Rlimit};
 
 use self::channel::Channel;
+use self::confinement::broker;
+use self::limits::cgroup;
 pub(crate) use self::processes::suspend;
 use self::sandbox::{Host, Sandbox};
 use crate::protocol::{Features, Reply, Request};

@@ -18,17 +18,20 @@ use mesh30k_types::failure::Failure;
 use mesh30k_types::output::{Exit, LogStream};
 use rustix::process::{Rlimit, getpid};
 
-use super::bubblewrap::WORK_DIR;
 use super::channel::Channel;
 use super::checkpoint::Checkpointer;
-use super::disk::{self, Level, Ranking};
-use super::exposure::{Exposure, Rule, Secrets};
+use super::confinement::bubblewrap::WORK_DIR;
+use super::confinement::exposure::{Exposure, Rule, Secrets};
+use super::confinement::{image, working_dir};
+use super::files::log::Log;
+use super::files::workspace::Workspace;
+use super::files::{archive, caches};
 use super::init::Totals;
-use super::log::Log;
+use super::limits::cpu;
+use super::limits::disk::{self, Level, Ranking};
 use super::spawn::{Init, NotFound};
 use super::supervisor::{self, Ending, Files};
-use super::workspace::Workspace;
-use super::{archive, caches, cpu, hold, image, processes, user, working_dir};
+use super::{hold, processes, user};
 use crate::enforcement::Confinement;
 use crate::protocol::{self, ImageUse, Launch, NativeExecution};
 

@@ -17,10 +17,11 @@ use rustix::event::{PollFd, PollFlags, poll};
 use rustix::io::{Errno, retry_on_intr};
 use rustix::process::{Resource, Rlimit, setrlimit};
 
-use super::caller::Caller;
-use super::exposure::{Exposure, Secrets};
-use super::seccomp::Filter;
-use super::{landlock, sys};
+use super::confinement::caller::Caller;
+use super::confinement::exposure::{Exposure, Secrets};
+use super::confinement::landlock;
+use super::confinement::seccomp::Filter;
+use super::sys;
 use crate::enforcement::Confinement;
 use crate::grants::{Grants, SocketCall, SocketSource};
 use crate::protocol::{Access, HostPath};

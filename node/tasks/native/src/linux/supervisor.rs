@@ -14,19 +14,21 @@ use rustix::io::retry_on_intr;
 use rustix::process::{Pid, Signal, getpid, kill_process};
 use rustix::time::ClockId;
 
-use super::caches::CacheUsage;
 use super::channel::Channel;
 use super::checkpoint::{Checkpointer, SAVE_WAIT};
-use super::disk::{self, Level, Ranking, Usage, Walk};
+use super::files::caches::CacheUsage;
+use super::files::changes;
+use super::files::log::Log;
+use super::files::workspace::{DiskMeter, Workspace};
 use super::hold::{self, Hold, Step};
-use super::idle::{Alarm, IdleTimer};
 use super::init::{Report, Totals};
-use super::log::Log;
-use super::memory::{self, Mapped, Unnamed};
+use super::limits::cpu;
+use super::limits::disk::{self, Level, Ranking, Usage, Walk};
+use super::limits::idle::{Alarm, IdleTimer};
+use super::limits::memory::{self, Mapped, Unnamed};
 use super::processes::{self, Process, Worker};
 use super::spawn::{self, Init, Program};
-use super::workspace::{DiskMeter, Workspace};
-use super::{changes, cpu, sys};
+use super::sys;
 use crate::protocol::{self, Launch, ProcessTree, Reply, RunUsage, STOP_GRACE};
 
 const TICK: Duration = Duration::from_millis(50);

@@ -9,11 +9,11 @@ use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 use std::time::Duration;
 
-use mesh30k_files::confined::{ConfinedDir, Rules};
 use mesh30k_ledger::features::priority::SchedulingPriority;
 use mesh30k_ledger::types::{Hash, NodeId};
+use mesh30k_platform::files::confined::{ConfinedDir, Rules};
 use mesh30k_sandbox::{DiskGuard, FuelMeter, Run, Sandbox, SandboxSettings, StartGate};
-use mesh30k_tasks_core::queue::GivingWay;
+use mesh30k_tasks_core::host::queue::GivingWay;
 use mesh30k_types::blob::{BlobRef, Tree, TreeEntry};
 use mesh30k_types::job::{ENGINE_VERSION, Job, Limits, Mount};
 use mesh30k_types::native::Capacity;

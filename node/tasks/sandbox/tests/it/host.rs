@@ -13,7 +13,7 @@ use mesh30k_sandbox::programs::TOOLBOX;
 use mesh30k_sandbox::{
     DiskGuard, Execution, FuelMeter, Run, Sandbox, SandboxError, SandboxSettings, StartGate,
 };
-use mesh30k_tasks_core::queue::GivingWay;
+use mesh30k_tasks_core::host::queue::GivingWay;
 use mesh30k_types::blob::{BlobRef, Tree, TreeEntry};
 use mesh30k_types::job::{ENGINE_VERSION, Job, Limits, Mount};
 use mesh30k_types::native::Capacity;

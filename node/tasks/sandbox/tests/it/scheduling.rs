@@ -5,7 +5,7 @@ use std::cell::RefCell;
 use mesh30k_ledger::types::Purpose;
 use mesh30k_platform::launch::{BootTimeUs, Progress};
 use mesh30k_sandbox::{FUEL_SLICE, FuelMeter, Load, Run, SandboxError};
-use mesh30k_tasks_core::queue::GivingWay;
+use mesh30k_tasks_core::host::queue::GivingWay;
 use mesh30k_types::output::Exit;
 
 use crate::host::{Host, import, until};

@@ -14,8 +14,8 @@ use std::ops::RangeInclusive;
 use std::time::Duration;
 
 use mesh30k_ledger::types::{Hash, TimeMs};
-use mesh30k_tasks_core::caller::{Caller, Payer};
-use mesh30k_tasks_core::models::CallRecord;
+use mesh30k_models_core::calls::CallRecord;
+use mesh30k_types::caller::{Caller, Payer};
 use mesh30k_types::failure::Failure;
 use tokio::sync::watch;
 

@@ -4,8 +4,8 @@ use std::pin::pin;
 use std::time::Duration;
 
 use futures::FutureExt as _;
+use mesh30k_home::store::{Store, Table};
 use mesh30k_ledger::types::{AccountId, NodeId, Uftns};
-use mesh30k_store::{Store, Table};
 use mesh30k_tasks_core::status::{TaskState, TaskStatus};
 use mesh30k_types::failure::{Failure, FailureCode};
 use tokio::time::timeout;

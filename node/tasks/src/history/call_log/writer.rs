@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
+use mesh30k_home::store::{Log, Store, StoreError, Table};
 use mesh30k_ledger::types::TimeMs;
-use mesh30k_store::{Log, Store, StoreError, Table};
 use tokio::time::{sleep, timeout};
 use tokio_util::sync::CancellationToken;
 

@@ -3,15 +3,16 @@
 //!
 //! One loop owns the waiting tasks. Clients and drivers reach it through the [`BacklogHandle`].
 
+mod holdings;
 mod reservation;
 mod service;
 
 use std::sync::Arc;
 
 use mesh30k_blobs::Lease;
+use mesh30k_home::tokens::TokenId;
 use mesh30k_tasks_core::backlog::{Class, Occupancy, ProbationHandle, QueueFull, Turn, Weight};
 use mesh30k_tasks_core::record::Submission;
-use mesh30k_tokens::TokenId;
 use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::mpsc;
 

@@ -10,12 +10,14 @@ use mesh30k_tasks_core::record::Submission;
 use mesh30k_tasks_core::run::CallError;
 use mesh30k_tasks_core::schedule::CandidateId;
 use mesh30k_tasks_core::spec::Program;
+use mesh30k_tasks_wire::{
+    OfferFor, Reservation, ReservationId, ReservationState, UnreserveRequest,
+};
 use mesh30k_types::failure::Failure;
 use tokio::time::sleep;
 
 use crate::requester::context::Context;
 use crate::requester::shared_task::SharedTask;
-use crate::wire::{OfferFor, Reservation, ReservationId, ReservationState, UnreserveRequest};
 
 /// The shortest interval between two polls, for a host that does not hold them.
 const POLL_PAUSE: Duration = Duration::from_secs(1);

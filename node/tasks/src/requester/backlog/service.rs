@@ -13,19 +13,19 @@ use mesh30k_runtime::clock::monotonic;
 use mesh30k_tasks_core::backlog::{Action, Backlog, Class, Entry, Hosts, Turn};
 use mesh30k_tasks_core::run::CallError;
 use mesh30k_tasks_core::schedule::CandidateId;
+use mesh30k_tasks_wire::ReservationId;
 use mesh30k_types::failure::{Failure, FailureCode};
 use tokio::time::sleep;
 
 use super::reservation::{HeldReservation, reserve_once, wait_for_grant};
 use super::{Admission, Command, Commands, HeldTurn};
 use crate::requester::context::Context;
-use crate::requester::queue_state::{QueueState, SharedReason};
 use crate::requester::shared_task::SharedTask;
-use crate::requester::stored_task::StoredTask;
+use crate::requester::storage::queue_state::{QueueState, SharedReason};
+use crate::requester::storage::stored_task::StoredTask;
 use crate::requester::survey::{Survey, Surveyor};
 use crate::requester::task::Task;
 use crate::services::now;
-use crate::wire::ReservationId;
 
 /// Interval at which the loop looks for a freeze while tasks with a timeout wait.
 const FREEZE_CHECK_MS: u64 = 1_000;

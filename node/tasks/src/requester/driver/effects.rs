@@ -11,23 +11,23 @@ use mesh30k_ledger::features::carbon::Footprint;
 use mesh30k_ledger::features::escrow::{TaskReceipt, TaskReport};
 use mesh30k_ledger::types::{AgentId, Hash, NodeId, TimeMs};
 use mesh30k_runtime::clock::{monotonic, monotonic_us};
+use mesh30k_tasks_core::driver::run_energy::RunEnergy;
 use mesh30k_tasks_core::driver::{self, AttemptId, AttemptSpec, Effects, Stored};
 use mesh30k_tasks_core::order::RunId;
-use mesh30k_tasks_core::recent_failures::RecentFailures;
 use mesh30k_tasks_core::record::{Event, TaskRecord};
 use mesh30k_tasks_core::run::{Plan, RunCommand, View};
-use mesh30k_tasks_core::run_energy::RunEnergy;
+use mesh30k_tasks_core::schedule::recent_failures::RecentFailures;
 use mesh30k_tasks_core::status::{PartResult, Stage};
+use mesh30k_tasks_wire::{DeliveredOutput, Delivery};
 use mesh30k_types::failure::Failure;
 use mesh30k_types::time::MeshTimeUs;
 
+use super::inputs::RunInputs;
+use super::links::{ChangedAttempts, Follower};
 use crate::requester::backlog::HeldReservation;
-use crate::requester::inputs::RunInputs;
-use crate::requester::links::{ChangedAttempts, Follower};
 use crate::requester::shared_task::SharedTask;
 use crate::requester::survey::Survey;
 use crate::services::{blocking, now};
-use crate::wire::{DeliveredOutput, Delivery};
 
 pub(super) type Completion = driver::Completion<RunInputs, Lease>;
 

@@ -13,11 +13,11 @@ use mesh30k_payments::payment::LedgerView;
 use mesh30k_runtime::supervise::spawn;
 use mesh30k_tasks_core::driver::{Funds, PaymentEffects};
 use mesh30k_tasks_core::record::{Event, TabId};
+use mesh30k_tasks_wire::{PaidRequest, SumRequest};
 use mesh30k_types::failure::Failure;
 
 use super::effects::{Completion, NodeEffects};
 use crate::payment::submit;
-use crate::wire::{PaidRequest, SumRequest};
 
 /// Part of the balance that pays for no run, so that the node can pay the fees of its payments.
 const FEE_RESERVE: Uftns = Uftns(1_000);

@@ -8,7 +8,7 @@ use mesh30k_tasks_core::spec::Program;
 use mesh30k_types::failure::Failure;
 
 use super::DriverLoop;
-use crate::requester::stored_task::QUIET_MS;
+use crate::requester::storage::stored_task::QUIET_MS;
 use crate::services::now;
 
 impl DriverLoop<'_> {

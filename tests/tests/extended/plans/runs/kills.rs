@@ -5,9 +5,9 @@ use std::fmt::Write as _;
 use std::thread::sleep;
 use std::time::Duration;
 
+use mesh30k_home::store::{Batch, Store, Table};
 use mesh30k_ledger::types::{Hash, Uftns};
 use mesh30k_plans_core::api::{Question, RunRow, RunState};
-use mesh30k_store::{Batch, Store, Table};
 use mesh30k_tests::store::{run_item_key, snapshot};
 use mesh30k_tests::wait::{OUTCOME_TIMEOUT, wait_closely, wait_until};
 use serde_json::json;

@@ -1,10 +1,10 @@
 //! The messages of one call to its host, and their retries during a network gap.
 
-use mesh30k_runtime::request::Request;
-use mesh30k_tasks_core::caller::Payer;
-use mesh30k_tasks_core::models::{
+use mesh30k_models_core::calls::{
     FIRST_PIECE_BYTES, INLINE_BYTES_MAX, next_piece_bytes, transfer_time_max,
 };
+use mesh30k_runtime::request::Request;
+use mesh30k_types::caller::Payer;
 use mesh30k_types::failure::{Failure, FailureCode};
 use tokio::time::{Instant, sleep};
 

@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
+use mesh30k_models_core::calls::{ModelAddress, RESTART_WAIT_MS};
 use mesh30k_runtime::clock::monotonic;
-use mesh30k_tasks_core::models::{ModelAddress, RESTART_WAIT_MS};
 use mesh30k_types::failure::{Failure, FailureCode};
 use tokio::time::sleep;
 

@@ -18,12 +18,12 @@ use mesh30k_types::failure::Failure;
 use mesh30k_types::time::MeshTimeUs;
 
 use super::host::{Delivery, Output};
+use crate::driver::run_energy::RunEnergy;
 use crate::driver::{AttemptId, AttemptSpec, Effects, Funds, PaymentEffects, Stored};
 use crate::order::RunId;
-use crate::recent_failures::RecentFailures;
 use crate::record::{Event, Submission, TabId, TaskRecord};
 use crate::run::{Link, Plan, RunCommand, Session, View};
-use crate::run_energy::RunEnergy;
+use crate::schedule::recent_failures::RecentFailures;
 use crate::status::{PartResult, Stage};
 
 /// An effect that has not completed yet.

@@ -20,7 +20,7 @@ use crate::order::RunId;
 use crate::record::{Event, Submission, TaskRecord};
 use crate::run::{CallError, Request, RunCommand, Surroundings};
 use crate::schedule::{Candidate, CandidateId};
-use crate::secrets::Secrets;
+use crate::spec::secrets::Secrets;
 
 /// The driver's effects complete this many times in a row, before a message moves.
 const EFFECTS_PER_ROUND: usize = 3;

@@ -12,14 +12,14 @@ use mesh30k_membership_core::registry::{Breadth, Registry};
 use mesh30k_membership_core::test_support::{batch, registration, report};
 use mesh30k_types::native::Capacity;
 
-use crate::observed::{ObservedWaits, TimedJob};
+use crate::host::queue::{Claim, GivingWay, Queue, QueueLoad};
+use crate::placement::observed::{ObservedWaits, TimedJob};
+use crate::placement::sybil::{Standing, shortlist};
+use crate::placement::trust::Trust;
 use crate::placement::*;
-use crate::queue::{Claim, GivingWay, Queue, QueueLoad};
 use crate::schedule::tests::host;
 use crate::schedule::{Candidate, Scheduler};
 use crate::spec::Prefer;
-use crate::sybil::{Standing, shortlist};
-use crate::trust::Trust;
 
 const HOSTS: u64 = 120;
 const REQUESTERS: u64 = 20;

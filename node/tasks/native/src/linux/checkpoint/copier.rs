@@ -7,7 +7,7 @@ use std::os::unix::fs::MetadataExt as _;
 use std::path::Path;
 use std::time::Duration;
 
-use mesh30k_files::confined::ConfinedDir;
+use mesh30k_platform::files::confined::ConfinedDir;
 use mesh30k_types::blob::{TREE_BYTES_MAX, new_parents};
 use mesh30k_types::checkpoint::{
     DELETED_PREFIX, FILES_PREFIX, OPEN_PREFIX, STREAMS, WORK_DIR_LINK,
@@ -18,10 +18,11 @@ use rustix::time::ClockId;
 
 use super::observe::{self, nanoseconds};
 use super::quiescence::Stamp;
-use crate::linux::changes::{Change, Search};
-use crate::linux::log::Log;
-use crate::linux::workspace::Workspace;
-use crate::linux::{disk, processes, sys};
+use crate::linux::files::changes::{Change, Search};
+use crate::linux::files::log::Log;
+use crate::linux::files::workspace::Workspace;
+use crate::linux::limits::disk;
+use crate::linux::{processes, sys};
 use crate::protocol::{CheckpointPlan, Launch};
 use crate::snapshot::{Snapshot, SnapshotEntry, copy_path};
 

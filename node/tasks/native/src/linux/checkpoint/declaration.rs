@@ -13,7 +13,7 @@ use std::os::fd::{AsFd as _, OwnedFd};
 use std::os::unix::ffi::OsStrExt as _;
 use std::path::Path;
 
-use mesh30k_files::confined::ConfinedDir;
+use mesh30k_platform::files::confined::ConfinedDir;
 use mesh30k_types::checkpoint::MARKER;
 use rustix::fs::inotify::{self, CreateFlags, ReadFlags, WatchFlags};
 use rustix::io::Errno;
@@ -125,7 +125,7 @@ impl Declarations {
 mod tests {
     use std::process::Command;
 
-    use mesh30k_files::confined::Rules;
+    use mesh30k_platform::files::confined::Rules;
 
     use super::super::observe;
     use super::*;

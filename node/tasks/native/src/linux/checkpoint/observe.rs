@@ -7,12 +7,13 @@ use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use mesh30k_files::confined::{ConfinedDir, ConfinedError, Entry};
+use mesh30k_platform::files::confined::{ConfinedDir, ConfinedError, Entry};
 use rustix::process::Pid;
 
 use super::quiescence::{Load, Stamp, Writer};
+use crate::linux::confinement::bubblewrap;
+use crate::linux::processes;
 use crate::linux::processes::Process;
-use crate::linux::{bubblewrap, processes};
 
 /// Maximum size of the names in a checkpoint path. The helper keeps a few copies of them.
 const NAMES_BYTES_MAX: usize = 4 << 20;

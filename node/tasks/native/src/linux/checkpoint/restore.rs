@@ -15,10 +15,10 @@ use mesh30k_types::failure::Failure;
 use mesh30k_types::output::PathSample;
 
 use crate::linux::channel::Channel;
-use crate::linux::disk;
-use crate::linux::inputs::Sources;
-use crate::linux::log::Log;
-use crate::linux::workspace::{Workspace, timespec};
+use crate::linux::files::inputs::Sources;
+use crate::linux::files::log::Log;
+use crate::linux::files::workspace::{Workspace, timespec};
+use crate::linux::limits::disk;
 use crate::part_dir::{WORK, remove_tree};
 use crate::protocol::Launch;
 

@@ -3,8 +3,8 @@
 use std::sync::Arc;
 
 use mesh30k_chain_core::{FinalBlock, LedgerStore, StoredBlock};
-use mesh30k_config::Layers;
 use mesh30k_consensus::storage::{FlushMode, MemDisk};
+use mesh30k_home::config::Layers;
 use mesh30k_ledger::block::Block;
 use mesh30k_ledger::execute::Execution;
 use mesh30k_ledger::finality::{Certificate, Phase, Vote};

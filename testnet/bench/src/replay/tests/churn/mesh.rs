@@ -27,7 +27,7 @@ use mesh30k_membership_core::heartbeat::{
 use mesh30k_membership_core::registry::{Record, Registry, RegistryView};
 use mesh30k_membership_core::test_support::{batch, report};
 use mesh30k_runtime::roster::Roster;
-use mesh30k_tasks_core::observed::Observed;
+use mesh30k_tasks_core::placement::observed::Observed;
 use mesh30k_tasks_core::placement::{MeshView, Order, PlacementError, PlacementRequest, rank};
 use mesh30k_types::time::TimeUs;
 

@@ -11,7 +11,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 
 use flate2::read::GzDecoder;
-use mesh30k_config::founding::{self, FoundingValidator};
+use mesh30k_home::config::founding::{self, FoundingValidator};
 use mesh30k_ledger::features::governance::ParameterChange;
 use mesh30k_ledger::features::topology::SectorRecord;
 use mesh30k_ledger::genesis::GenesisAccount;

@@ -5,7 +5,7 @@
 
 use std::collections::BTreeMap;
 
-use mesh30k_config::{NetworkFile, NetworkFileError, founding};
+use mesh30k_home::config::{NetworkFile, NetworkFileError, founding};
 use mesh30k_ledger::codec::encode;
 use mesh30k_ledger::features::escrow::{EnergyMethod, TaskReport};
 use mesh30k_ledger::features::faucet;

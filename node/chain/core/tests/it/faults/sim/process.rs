@@ -7,9 +7,10 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
+use mesh30k_chain_core::order;
 use mesh30k_chain_core::{
     BlockRequest, CatchUp, Core, Effect, Hooks, LedgerApp, LedgerStore, Mempool, Proposal,
-    SharedCore, StoredBlock, Validator, Watchdog, order, run_watchdog,
+    SharedCore, StoredBlock, Validator, Watchdog, run_watchdog,
 };
 use mesh30k_consensus::app::{
     AppSnapshot, Application, CapacityCheck, EntryPolicy, LogPosition, RestoreRefused,

@@ -1,0 +1,77 @@
+//! `--after`: finds the tasks that a new one waits for, and says where their files will be.
+
+use std::collections::BTreeSet;
+use std::path::{self, Path};
+
+use anyhow::{Result, bail};
+use mesh30k_api::tasks::TaskState;
+use mesh30k_client::ApiClient;
+use mesh30k_ledger::types::Hash;
+use mesh30k_tasks_core::spec::inheritance::inherited_out_dir;
+use mesh30k_types::native::Outputs;
+
+use crate::output::note;
+
+/// Returns the full ids. `read_now` are the local paths that the files of those tasks cannot
+/// replace later.
+pub(super) fn find(
+    client: &ApiClient,
+    prefixes: &[String],
+    read_now: &[&Path],
+) -> Result<Vec<Hash>> {
+    let mut ids = Vec::new();
+    let mut notices = BTreeSet::new();
+    for prefix in prefixes {
+        let task = client.find_task(prefix)?;
+        let id = task.id.short();
+        let output_dir = task.output_dir.as_deref().map(Path::new);
+        let output_dir =
+            output_dir.filter(|dir| Some(*dir) != task.work_dir.as_deref().map(Path::new));
+
+        for path in read_now {
+            let shown = path.display();
+            let absolute = path::absolute(path)?;
+            if !task.state.has_ended() && output_dir.is_some_and(|dir| absolute.starts_with(dir)) {
+                bail!(
+                    "{shown} would be read now, before task {id} has written it; let the command \
+                     open it, or first run `mesh30k task wait {id}`"
+                );
+            }
+            notices.insert(format!(
+                "hint: {shown} is read now, so the tasks of --after cannot change it"
+            ));
+        }
+
+        if task.state.has_ended() && task.outcome() != TaskState::Done {
+            notices.insert(format!(
+                "warning: task {id} has not succeeded, so this task is cancelled at once"
+            ));
+        }
+        if let Some(dir) = &task.work_dir
+            && Path::new(dir) != std::env::current_dir()?
+        {
+            notices.insert(format!(
+                "warning: task {id} ran in {dir}, so its files keep their paths relative to that"
+            ));
+        }
+
+        if task.outputs != Outputs::Project {
+            let dir = inherited_out_dir(task.output_dir.as_deref(), task.work_dir.as_deref());
+            notices.insert(format!("a job finds the out/ of task {id} in ./{dir}"));
+        } else if output_dir.is_some() {
+            notices.insert(format!(
+                "a job finds the files of task {id} at their original paths, and not below its \
+                 --out"
+            ));
+        }
+
+        if !ids.contains(&task.id) {
+            ids.push(task.id);
+        }
+    }
+
+    for notice in notices {
+        note(notice);
+    }
+    Ok(ids)
+}

@@ -1,0 +1,101 @@
+//! Turns a damaged database into an intact one with the readable part of its data.
+
+use std::fs;
+use std::path::Path;
+
+use mesh30k_consensus::storage::recovery;
+use mesh30k_runtime::losses;
+use rocksdb::{DB, IteratorMode};
+
+use super::database::{self, DIR, Description, REPAIRING, ROOM_MIB};
+use super::error::{Damage, StoreError};
+
+/// The subdirectory to which RocksDB's repair moves the files that it has replaced.
+const LOST_DIR: &str = "lost";
+
+/// Repairs the store of `data_dir`, records the loss, and begins a new epoch.
+pub(crate) fn repair(data_dir: &Path, damage: &Damage) -> Result<(DB, Description), StoreError> {
+    let path = data_dir.join(DIR);
+    // RocksDB's repair would drop the records that it cannot write.
+    if !database::has_room(&path)? {
+        return Err(StoreError::NoRoom {
+            path,
+            needed_mib: ROOM_MIB,
+        });
+    }
+
+    // The mark makes the next start repeat a repair that a crash has interrupted.
+    database::set_mark(&path, REPAIRING)?;
+    let (db, outcome) = match salvage(&path)? {
+        Some(db) => (db, "has kept what was readable"),
+        None => {
+            set_aside(&path)?;
+            (database::open(&path)?, "is now empty")
+        }
+    };
+    let description = database::begin_epoch(&db)?;
+
+    let loss = format!(
+        "the store was damaged ({damage}), and {outcome}; tasks, runs, conversations and the \
+         spending of tokens may be missing or outdated, so earlier tasks pay no more hosts, and \
+         earlier runs are paused"
+    );
+    losses::record(data_dir, &loss);
+    database::set_mark(&path, description.batches)?;
+    Ok((db, description))
+}
+
+/// Rebuilds the manifest from the table files and the write-ahead logs. Returns `None` if nothing
+/// is usable.
+fn salvage(path: &Path) -> Result<Option<DB>, StoreError> {
+    if !recovery::has_data(path).map_err(|error| StoreError::recovery(path, error))? {
+        return Ok(None);
+    }
+
+    // RocksDB's repair drops a whole table file for one bad block. This reader keeps that file
+    // open.
+    let original = database::open_read_only(path)
+        .ok()
+        .filter(|db| database::verify_checksums(db).is_err());
+
+    let repaired = database::options().and_then(|options| DB::repair(&options, path));
+    let opened = repaired
+        .map_err(|error| StoreError::database(path, error))
+        .and_then(|()| database::open(path));
+    let db = match opened.and_then(|db| database::verify_checksums(&db).map(|()| db)) {
+        Ok(db) => db,
+        Err(StoreError::Damaged { .. }) => return Ok(None),
+        Err(error) => return Err(error),
+    };
+
+    if let Some(original) = original {
+        copy_readable(&original, &db).map_err(|error| StoreError::database(path, error))?;
+    }
+    Ok(Some(db))
+}
+
+/// Copies the entries before the first bad block and after the last one. An iterator cannot step
+/// over such a block.
+fn copy_readable(original: &DB, repaired: &DB) -> Result<(), rocksdb::Error> {
+    for end in [IteratorMode::Start, IteratorMode::End] {
+        for (key, value) in original.iterator(end).map_while(Result::ok) {
+            if repaired.get(&key)?.as_deref() != Some(&*value) {
+                repaired.put(key, value)?;
+            }
+        }
+    }
+    Ok(())
+}
+
+/// Moves the files and not their directory, which may be a link or a mount point.
+fn set_aside(path: &Path) -> Result<(), StoreError> {
+    let lost = path.join(LOST_DIR);
+    fs::create_dir_all(&lost).map_err(|error| StoreError::file(&lost, error))?;
+    for file in database::files(path)? {
+        let Some(name) = file.file_name() else {
+            continue;
+        };
+        fs::rename(&file, lost.join(name)).map_err(|error| StoreError::file(&file, error))?;
+    }
+    Ok(())
+}

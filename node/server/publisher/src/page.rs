@@ -1,0 +1,82 @@
+//! Generates a static public status page from one node's view of the network.
+
+mod histogram;
+mod html;
+mod offers;
+mod snapshot;
+
+use anyhow::Result;
+use mesh30k_api::proposals::{ProposalPage, ProposalsQuery};
+use mesh30k_api::routes;
+use mesh30k_api::status::Status;
+use mesh30k_client::ApiClient;
+use mesh30k_home::config::NetworkFile;
+
+use self::snapshot::Snapshot;
+use super::mirrors::Mirror;
+
+/// The dashboard's style sheet. Its first rule defines the colours and font.
+const NODE_STYLE: &str = include_str!("../../dashboard/style.css");
+const ICON: &str = include_str!("../../dashboard/icon.svg");
+const PROPOSALS_SHOWN: usize = 5;
+/// Marker that identifies a generated page. An `index.html` without it is never overwritten.
+pub const MARK: &str = "content=\"mesh30k network page\"";
+
+/// Returns the names and contents of the page's files. The index comes last, because it needs the
+/// others.
+pub fn files(
+    client: &ApiClient,
+    status: Status,
+    network: Option<NetworkFile>,
+    mirrors: &[Mirror],
+) -> Result<[(&'static str, String); 4]> {
+    let mut join_urls: Vec<String> = mirrors
+        .iter()
+        .map(|mirror| mirror.join_url.clone())
+        .collect();
+    // A server behind NAT may be unable to reach its own public address.
+    if join_urls.is_empty() {
+        join_urls.extend(network.as_ref().and_then(NetworkFile::join_url));
+    }
+    let snapshot = Snapshot {
+        join_urls,
+        network,
+        status,
+        offers: offers::render(client),
+        nodes: client.nodes()?,
+        validators: client
+            .validators()?
+            .validators
+            .iter()
+            .map(|seat| seat.node)
+            .collect(),
+        report: client.call(routes::REPORT)?,
+        proposals: proposals(client)?,
+    };
+    let style = [
+        NODE_STYLE.split_inclusive('}').next().unwrap_or_default(),
+        include_str!("page/network.css"),
+    ]
+    .join("\n");
+    Ok([
+        ("network.css", style),
+        ("network.js", include_str!("page/network.js").to_owned()),
+        ("network.svg", ICON.to_owned()),
+        ("index.html", snapshot.render()),
+    ])
+}
+
+/// Fetches the best supported unsettled proposals, or the newest ones if all are settled.
+fn proposals(client: &ApiClient) -> Result<ProposalPage> {
+    let query = |unsettled| ProposalsQuery {
+        unsettled,
+        limit: Some(PROPOSALS_SHOWN),
+        ..ProposalsQuery::default()
+    };
+    let unsettled = client.call(routes::PROPOSALS.query(&query(true)))?;
+    Ok(if unsettled.proposals.is_empty() {
+        client.call(routes::PROPOSALS.query(&query(false)))?
+    } else {
+        unsettled
+    })
+}

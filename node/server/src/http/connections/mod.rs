@@ -1,0 +1,252 @@
+//! The accept loop: a bounded number of HTTP/1 connections, with timeouts.
+//!
+//! At the limit, a new connection replaces the least recently used one, unless that one serves a
+//! request with a valid token. Strangers therefore cannot lock out `/healthz` or a freeze, with idle
+//! sockets or with slow requests. A request times out only when the client stalls it, so long polls
+//! and streams can last.
+
+mod coalesce;
+mod connection;
+mod stall;
+#[cfg(test)]
+mod tests;
+
+use std::convert::Infallible;
+use std::net::IpAddr;
+use std::pin::pin;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use axum::Router;
+use hyper::Request;
+use hyper::body::{Body as _, Incoming};
+use hyper::header::{CONNECTION, HeaderValue};
+use hyper::server::conn::http1;
+use hyper::service::{Service as _, service_fn};
+use hyper_util::rt::{TokioIo, TokioTimer};
+use hyper_util::service::TowerToHyperService;
+use mesh30k_runtime::telemetry::Metrics;
+use mesh30k_runtime::{open_files, supervise};
+use tokio::io::{AsyncRead, AsyncWrite};
+use tokio::net::TcpListener;
+use tokio::sync::Semaphore;
+use tokio::time::{sleep, timeout};
+use tokio_util::sync::CancellationToken;
+
+pub(crate) use self::coalesce::Coalesced;
+pub(crate) use self::connection::Connection;
+use self::connection::{EvictionQueue, ResponseBody};
+use self::stall::StallTimeout;
+
+/// Maximum number of connections. It exceeds the sum of the limits on requests and streams.
+const CONNECTIONS_MAX: u32 = 4_096;
+/// Maximum number of connections to a public port.
+const PUBLIC_CONNECTIONS_MAX: u32 = 256;
+/// Maximum size of a connection's read buffer, and therefore of a request's headers.
+const BUFFER_BYTES_MAX: usize = 128 << 10;
+/// Pause after a failed `accept`, which usually means that the process has no free file descriptor.
+const ACCEPT_RETRY: Duration = Duration::from_millis(100);
+/// Time that requests in progress get to finish at shutdown.
+const SHUTDOWN_GRACE: Duration = Duration::from_secs(2);
+
+/// The limits of one listener.
+#[derive(Clone, Copy)]
+pub(crate) struct Limits {
+    connections_max: u32,
+    /// Time within which an idle connection must send the complete headers of a request.
+    /// `ApiClient` reuses a connection for 15 s, so this does not close one that holds its request,
+    /// even after a suspension of 45 s.
+    idle: Duration,
+    /// Time for which a client may stop sending a request body or reading a response.
+    stall: Duration,
+    /// Replaces `stall` for blobs, task outputs and tunnels. They need a token, and often pass
+    /// through a slow pipe.
+    transfer_stall: Duration,
+}
+
+impl Limits {
+    /// Returns limits that leave at least half of the process's file descriptors for other uses.
+    pub(crate) fn of_process() -> Self {
+        Self {
+            connections_max: u32::try_from(open_files::limit() / 2)
+                .unwrap_or(u32::MAX)
+                .clamp(1, CONNECTIONS_MAX),
+            idle: Duration::from_secs(60),
+            stall: Duration::from_secs(60),
+            transfer_stall: Duration::from_secs(3_600),
+        }
+    }
+
+    /// Returns the limits of a port that is open to the internet, and serves only small files.
+    pub(super) fn of_public_port() -> Self {
+        let patience = Duration::from_secs(20);
+        let connections_max =
+            (Self::of_process().connections_max / 4).clamp(1, PUBLIC_CONNECTIONS_MAX);
+        Self {
+            connections_max,
+            idle: patience,
+            stall: patience,
+            transfer_stall: patience,
+        }
+    }
+
+    fn stall_of(&self, path: &str) -> Duration {
+        if path.contains("/v1/blobs") || path.ends_with("/output") || path.ends_with("/tunnel") {
+            self.transfer_stall
+        } else {
+            self.stall
+        }
+    }
+}
+
+/// Serves `app` until `stop` is cancelled. Counts the connections that it drops at the limit in
+/// `metrics`.
+pub(crate) async fn serve(
+    listener: TcpListener,
+    app: Router,
+    limits: Limits,
+    metrics: Option<Metrics>,
+    stop: CancellationToken,
+) {
+    let count_drop = move || {
+        if let Some(metrics) = &metrics {
+            metrics.count_drops("api_connections", 1);
+        }
+    };
+    serve_admitted(listener, app, limits, stop, |_| true, count_drop).await;
+}
+
+/// Like [`serve`], but closes a new connection at once unless `admit` accepts the client's address.
+/// Calls `count_drop` for each connection that it refuses or evicts.
+pub(super) async fn serve_admitted(
+    listener: TcpListener,
+    app: Router,
+    limits: Limits,
+    stop: CancellationToken,
+    mut admit: impl FnMut(IpAddr) -> bool,
+    count_drop: impl Fn(),
+) {
+    // The connections also stop if this future is dropped.
+    let stop = stop.child_token();
+    let _stops_on_drop = stop.clone().drop_guard();
+    let slots = Arc::new(Semaphore::new(limits.connections_max as usize));
+    let evictable = Arc::new(EvictionQueue::default());
+
+    let accept = async {
+        loop {
+            let Ok((stream, client)) = listener.accept().await else {
+                evictable.evict_oldest();
+                sleep(ACCEPT_RETRY).await;
+                continue;
+            };
+            if !admit(client.ip()) {
+                count_drop();
+                continue;
+            }
+
+            if slots.available_permits() == 0 {
+                count_drop();
+                if !evictable.evict_oldest() {
+                    continue;
+                }
+            }
+            // After an eviction, this waits until the evicted socket is closed.
+            let Ok(slot) = Arc::clone(&slots).acquire_owned().await else {
+                return;
+            };
+
+            // With Nagle's algorithm, a streamed body would wait 40 ms for the acknowledgement of
+            // its headers.
+            let _ = stream.set_nodelay(true);
+            let served = serve_one(
+                stream,
+                Connection::new(&evictable, limits.stall),
+                app.clone(),
+                limits,
+                stop.clone(),
+            );
+            supervise::spawn("api-connection", async move {
+                served.await;
+                drop(slot);
+            });
+        }
+    };
+
+    tokio::select! {
+        biased;
+        () = stop.cancelled() => {}
+        () = accept => {}
+    }
+
+    // Getting every slot back means that all connections have closed.
+    drop(listener);
+    drop(slots.acquire_many(limits.connections_max).await);
+}
+
+/// Serves one connection that has no listener. Its source must limit the number of those.
+pub(crate) async fn serve_stream(
+    stream: impl AsyncRead + AsyncWrite + Unpin + Send + 'static,
+    app: Router,
+    stop: CancellationToken,
+) {
+    let limits = Limits::of_process();
+    serve_one(
+        stream,
+        Connection::new(&Arc::default(), limits.stall),
+        app,
+        limits,
+        stop,
+    )
+    .await;
+}
+
+async fn serve_one(
+    stream: impl AsyncRead + AsyncWrite + Unpin + Send + 'static,
+    connection: Arc<Connection>,
+    app: Router,
+    limits: Limits,
+    stop: CancellationToken,
+) {
+    let io = TokioIo::new(StallTimeout::new(stream, &connection));
+    let evicted = connection.evicted();
+    let app = TowerToHyperService::new(app);
+
+    let service = service_fn(move |mut request: Request<Incoming>| {
+        request.extensions_mut().insert(Arc::clone(&connection));
+        let busy = connection.begin_request(limits.stall_of(request.uri().path()));
+        connection
+            .has_unread_body
+            .store(!request.body().is_end_stream(), Ordering::Relaxed);
+        let response =
+            app.call(request.map(|body| Coalesced::new(StallTimeout::new(body, &connection))));
+        let connection = Arc::clone(&connection);
+        async move {
+            let mut response = response.await?;
+            // Hyper may close such a connection without saying so, and the client's next request
+            // would then fail.
+            if connection.has_unread_body.load(Ordering::Relaxed) {
+                response
+                    .headers_mut()
+                    .insert(CONNECTION, HeaderValue::from_static("close"));
+            }
+            Ok::<_, Infallible>(response.map(|body| ResponseBody::new(body, busy)))
+        }
+    });
+
+    let mut builder = http1::Builder::new();
+    builder
+        .timer(TokioTimer::new())
+        .header_read_timeout(limits.idle)
+        .max_buf_size(BUFFER_BYTES_MAX);
+    let mut served = pin!(builder.serve_connection(io, service).with_upgrades());
+    tokio::select! {
+        // An error concerns only this client.
+        _ = served.as_mut() => return,
+        () = evicted.cancelled() => return,
+        () = stop.cancelled() => {}
+    }
+
+    served.as_mut().graceful_shutdown();
+    let _ = timeout(SHUTDOWN_GRACE, served).await;
+}

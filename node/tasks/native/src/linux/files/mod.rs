@@ -1,0 +1,9 @@
+//! The files of a part: its inputs, its workspace, its logs, and the archive of what it has
+//! changed.
+
+pub(super) mod archive;
+pub(super) mod caches;
+pub(super) mod changes;
+pub(super) mod inputs;
+pub(super) mod log;
+pub(super) mod workspace;

@@ -1,0 +1,783 @@
+//! The files of a sandbox. The workspace knows what should be there, and after a part it undoes
+//! only what has changed.
+//!
+//! Inputs of every size are copies, which a job may change. File systems with reflinks share their
+//! blocks. An overlay would share them everywhere, but without privileges it cannot rename a
+//! directory, and it shows the blobs' hard links.
+//!
+//! # Detecting changes
+//! The kernel sets an inode's change time (ctime) whenever its content or its attributes change,
+//! and a job cannot set that time itself. Two cases could still hide a change, so in both the entry
+//! counts as changed:
+//! - The file system's clock is coarse, and had not passed the entry's time when the part started.
+//!   Git calls this racy.
+//! - The file system may miss a write through a mapping, as tmpfs does. We trust only those in
+//!   [`RELIABLE_TYPES`].
+//!
+//! No process of a job is alive while this module runs. It visits parents before their children,
+//! and removes whatever has replaced a directory, so it never follows a job's link.
+
+use std::cell::Cell;
+use std::collections::BTreeMap;
+use std::ffi::{OsStr, OsString};
+use std::fs::{self, File};
+use std::io::{self, ErrorKind};
+use std::os::unix::ffi::OsStrExt as _;
+use std::os::unix::fs::{lchown, symlink};
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use mesh30k_ledger::types::Hash;
+use mesh30k_platform::files::confined::{ConfinedDir, Rules};
+use mesh30k_types::blob::{BlobRef, Tree, TreeEntry, new_parents};
+use mesh30k_types::failure::{Failure, FailureCode};
+use mesh30k_types::host_dir::HostDir;
+use mesh30k_types::job::Mount;
+use mesh30k_types::native::Outputs;
+use rustix::fs::{AtFlags, FileType, Stat, Timespec, Timestamps, UTIME_NOW};
+use rustix::io::Errno;
+use rustix::time::ClockId;
+
+use super::caches;
+use super::inputs::{self, Claim, STEP_BYTES, Sources};
+use crate::linux::channel::Channel;
+use crate::linux::limits::disk::{self, Usage, Walk};
+use crate::linux::{sys, user};
+use crate::part_dir::{OUT, PartDir, SHARED_MEMORY, STDIN, TEMP, WORK, remove_tree};
+use crate::protocol::{HostLink, Launch};
+
+/// The magic numbers of ext4, XFS, Btrfs and F2FS.
+const RELIABLE_TYPES: [u32; 4] = [0xef53, 0x5846_5342, 0x9123_683e, 0xf2f5_2010];
+/// If copying the inputs took this long, it is worth waiting as long for the file system's clock.
+const CLOCK_WAIT_MAX: Duration = Duration::from_millis(10);
+const XATTR_BYTES_MAX: usize = 4_096;
+const NOW: Timespec = Timespec {
+    tv_sec: 0,
+    tv_nsec: UTIME_NOW,
+};
+const TOUCH: Timestamps = Timestamps {
+    last_access: NOW,
+    last_modification: NOW,
+};
+
+pub(crate) struct Workspace {
+    pub(crate) dir: PartDir,
+    /// The path at which the job sees its working directory. The sandbox sets it when init starts.
+    pub(crate) seen_as: PathBuf,
+    /// The job's user, if that differs from the node's.
+    pub(crate) owner: Option<u32>,
+    outputs: Outputs,
+    root: File,
+    file_system: u32,
+    /// What should exist, by its path in `dir`.
+    entries: BTreeMap<OsString, Entry>,
+    /// The mounts that `entries` describes, and their listings.
+    mounts: Vec<Mount>,
+    listings: BTreeMap<Hash, Tree>,
+    /// `None` while the inputs are small.
+    claim: Option<Claim>,
+    links: Vec<HostLink>,
+    /// The modification times of the entries that the last reset has removed.
+    original_times: BTreeMap<OsString, Timespec>,
+    /// The latest change time in `entries`.
+    newest_ns: i128,
+    /// Every change since the start of the last part has at least this time.
+    sealed_ns: i128,
+    /// True if [`Self::touched_inputs`] has found none, which spares the next reset a second pass
+    /// over them.
+    is_work_intact: Cell<bool>,
+}
+
+struct Entry {
+    kind: Kind,
+    /// The directory of the mount that has the file.
+    tree: Option<Hash>,
+    /// The modification time from that mount.
+    modified: Option<Timespec>,
+    /// `None` while it does not exist.
+    state: Option<State>,
+}
+
+#[derive(Clone, PartialEq, Eq)]
+enum Kind {
+    /// The confinement refers to this inode, so it cannot be replaced.
+    Fixed,
+    Directory,
+    Copy {
+        content: BlobRef,
+        is_executable: bool,
+    },
+    /// A symbolic link, with its target.
+    Symlink(String),
+}
+
+struct State {
+    stat: Stat,
+    /// Only a directory records them, because a file that has changed is replaced.
+    xattrs: Vec<(Vec<u8>, Vec<u8>)>,
+}
+
+/// What a path of the working directory held when the part started.
+#[derive(PartialEq, Eq)]
+pub(crate) enum Input {
+    Directory,
+    File {
+        content: BlobRef,
+        is_executable: bool,
+        modified: Option<Timespec>,
+    },
+    Symlink(PathBuf),
+}
+
+/// The directories to which a part can write, and what they held when it started.
+pub(crate) struct DiskMeter {
+    pub(crate) dirs: Vec<PathBuf>,
+    pub(crate) shared_memory: PathBuf,
+    pub(crate) initial: Usage,
+    pub(crate) initial_caches: Usage,
+    /// Whether the directories are on a tmpfs, so that their files use memory.
+    pub(crate) is_in_memory: bool,
+}
+
+impl Entry {
+    const fn missing(kind: Kind) -> Self {
+        Self {
+            kind,
+            tree: None,
+            modified: None,
+            state: None,
+        }
+    }
+}
+
+impl Workspace {
+    pub(crate) fn create(launch: &Launch) -> io::Result<Self> {
+        fs::create_dir(&*launch.dir)?;
+        let root = File::open(&*launch.dir)?;
+        let mut workspace = Self {
+            dir: PartDir(launch.dir.to_path_buf()),
+            seen_as: launch.dir.join(WORK),
+            owner: user::separate_id(launch),
+            file_system: rustix::fs::fstatfs(&root)?.f_type as u32,
+            outputs: launch.outputs,
+            root,
+            entries: initial_entries(launch.outputs),
+            mounts: Vec::new(),
+            listings: BTreeMap::new(),
+            claim: None,
+            links: Vec::new(),
+            original_times: BTreeMap::new(),
+            newest_ns: i128::MIN,
+            sealed_ns: i128::MIN,
+            is_work_intact: Cell::new(false),
+        };
+
+        for name in [WORK, TEMP, SHARED_MEMORY, STDIN] {
+            let added = workspace
+                .create_directory(name.as_ref())
+                .and_then(|()| workspace.add_fixed(name.into()));
+            added.inspect_err(|_| drop(workspace.dir.remove()))?;
+        }
+        Ok(workspace)
+    }
+
+    pub(crate) fn remove(self) -> io::Result<()> {
+        match self.dir.remove() {
+            Err(error) if error.kind() == ErrorKind::NotFound => Ok(()),
+            removed => removed,
+        }
+    }
+
+    /// Records the mount points that `bwrap` has created below `/tmp` and `/dev/shm`.
+    pub(crate) fn adopt_mount_points(&mut self) -> io::Result<()> {
+        let mut pending = vec![PathBuf::from(TEMP), PathBuf::from(SHARED_MEMORY)];
+        while let Some(parent) = pending.pop() {
+            for child in fs::read_dir(self.dir.0.join(&parent))? {
+                let child = child?;
+                let path = parent.join(child.file_name());
+                if self.entries.contains_key(path.as_os_str()) {
+                    continue;
+                }
+                self.add_fixed(path.clone().into())?;
+                pending.extend(child.file_type()?.is_dir().then_some(path));
+            }
+        }
+        Ok(())
+    }
+
+    pub(crate) fn remove_mount_points(&mut self) -> io::Result<()> {
+        let is_mount_point = |path: &OsStr, entry: &Entry| {
+            entry.kind == Kind::Fixed && path.as_bytes().contains(&b'/')
+        };
+        for (path, _) in self
+            .entries
+            .iter()
+            .filter(|(path, entry)| is_mount_point(path, entry))
+        {
+            remove_tree(&self.dir.0.join(path))?;
+        }
+        self.entries
+            .retain(|path, entry| !is_mount_point(path, entry));
+        Ok(())
+    }
+
+    /// Puts the part's inputs in place.
+    pub(crate) fn fill(&mut self, launch: &Launch, channel: &mut Channel) -> Result<(), Failure> {
+        let started = sys::time(ClockId::Monotonic);
+        let mut sources = Sources::new(channel);
+        if launch.mounts != self.mounts || launch.links != self.links {
+            self.links.clone_from(&launch.links);
+            self.plan(&launch.mounts, &mut sources)?;
+        }
+
+        self.create_missing(launch, &mut sources)
+            .map_err(|failure| {
+                // The disk may have no room for another copy. Then the part waits for one that uses
+                // the same inputs.
+                let may_wait = matches!(failure.code, FailureCode::Failed | FailureCode::Internal)
+                    && self.claim.take().is_some_and(Claim::release);
+                if may_wait {
+                    Failure::unavailable(failure.detail)
+                } else {
+                    failure
+                }
+            })?;
+        self.restore_directory_times()?;
+
+        if let Some(stdin) = &launch.stdin {
+            disk::check_room(launch, &self.dir.0, stdin.metadata()?.len())?;
+            io::copy(
+                &mut File::open(&**stdin)?,
+                &mut inputs::create(&self.dir.stdin(), 0o644, None)?,
+            )?;
+        }
+
+        Ok(self.seal(sys::time(ClockId::Monotonic).saturating_sub(started) >= CLOCK_WAIT_MAX)?)
+    }
+
+    /// Changes the entries to those of other mounts, and removes the files that do not belong to
+    /// them.
+    fn plan(&mut self, mounts: &[Mount], sources: &mut Sources<'_>) -> Result<(), Failure> {
+        let mut listings = BTreeMap::new();
+        for hash in mounts.iter().map(|mount| mount.tree.hash) {
+            let listing = match self.listings.get(&hash) {
+                Some(known) => known.clone(),
+                None => sources.listing(hash)?,
+            };
+            listings.insert(hash, listing);
+        }
+        let merged = inputs::merge(mounts, self.outputs, &listings)?;
+
+        let mut planned = initial_entries(self.outputs);
+        let mut add =
+            |path: &str, entry: Entry| planned.insert(format!("{WORK}/{path}").into(), entry);
+        let mut previous = "";
+        for (path, ((entry, modified_ns), tree)) in &merged {
+            for parent in new_parents(previous, path).filter(|parent| !merged.contains_key(*parent))
+            {
+                add(parent, Entry::missing(Kind::Directory));
+            }
+            previous = path;
+
+            let kind = match entry {
+                TreeEntry::Directory => Kind::Directory,
+                TreeEntry::File(content) => Kind::Copy {
+                    content: *content,
+                    is_executable: false,
+                },
+                TreeEntry::Executable(content) => Kind::Copy {
+                    content: *content,
+                    is_executable: true,
+                },
+                TreeEntry::Link(target) => Kind::Symlink(target.clone()),
+            };
+            add(
+                path,
+                Entry {
+                    kind,
+                    tree: Some(*tree),
+                    modified: modified_ns.map(timespec),
+                    state: None,
+                },
+            );
+        }
+
+        for link in &self.links {
+            self.plan_link(link, &mut planned)?;
+        }
+
+        // Keep the files that the new plan has too, so that they need no second copy.
+        for (path, old) in std::mem::take(&mut self.entries) {
+            match planned.get_mut(&path) {
+                Some(new)
+                    if new.kind == old.kind
+                        && (new.modified == old.modified || new.kind == Kind::Directory) =>
+                {
+                    new.state = old.state;
+                }
+                _ if old.kind == Kind::Fixed => drop(planned.insert(path, old)),
+                _ => remove_tree(&self.dir.0.join(path))?,
+            }
+        }
+
+        self.entries = planned;
+        self.mounts = mounts.to_vec();
+        self.listings = listings;
+        Ok(())
+    }
+
+    /// Adds the link to a data set or a cache. Like a mount, it hides the inputs at its place.
+    fn plan_link(
+        &self,
+        link: &HostLink,
+        planned: &mut BTreeMap<OsString, Entry>,
+    ) -> Result<(), Failure> {
+        let HostDir { name, destination } = &link.wanted;
+        let path = match destination.strip_prefix("~/") {
+            Some(in_home) => format!("{TEMP}/{in_home}"),
+            None => format!("{WORK}/{destination}"),
+        };
+
+        planned.retain(|input, _| !Path::new(input).starts_with(&path));
+        for step in new_parents("", &path).skip(1).chain([path.as_str()]) {
+            let is_mount_point = self
+                .entries
+                .get(OsStr::new(step))
+                .is_some_and(|entry| entry.kind == Kind::Fixed);
+            let entry = planned
+                .entry(step.into())
+                .or_insert_with(|| Entry::missing(Kind::Directory));
+            if is_mount_point || entry.kind != Kind::Directory {
+                return Err(Failure::invalid(format!(
+                    "cannot put {name} at {destination:?}, because a file or a link is in the way; \
+                     use {name}:DEST"
+                )));
+            }
+        }
+
+        let target = link
+            .target
+            .to_str()
+            .ok_or_else(|| Failure::declined("the host's directory is not UTF-8"))?;
+        planned.insert(
+            path.into(),
+            Entry::missing(Kind::Symlink(target.to_owned())),
+        );
+        Ok(())
+    }
+
+    fn create_missing(
+        &mut self,
+        launch: &Launch,
+        sources: &mut Sources<'_>,
+    ) -> Result<(), Failure> {
+        let missing = self
+            .entries
+            .iter()
+            .filter(|(_, entry)| entry.state.is_none());
+        let missing: Vec<_> = missing
+            .map(|(path, entry)| (path.clone(), entry.kind.clone(), entry.tree, entry.modified))
+            .collect();
+
+        let copies = missing.iter().filter_map(|(_, kind, tree, _)| match kind {
+            Kind::Copy { content, .. } => tree.map(|tree| (tree, *content)),
+            _ => None,
+        });
+        let mut left_bytes = copies
+            .clone()
+            .map(|(_, content)| content.size)
+            .fold(0, u64::saturating_add);
+
+        if left_bytes >= STEP_BYTES
+            && let Some((tree, largest)) = copies.max_by_key(|(_, content)| content.size)
+        {
+            self.claim = Some(Claim::new(sources.file(tree, largest)?)?);
+        }
+
+        let original_times = std::mem::take(&mut self.original_times);
+        for (path, kind, tree, modified) in missing {
+            // Even an empty input takes an inode, and other sandboxes may be filling the disk too.
+            disk::check_room(launch, &self.dir.0, left_bytes)?;
+            let target = self.dir.0.join(&path);
+            let cannot_create = |error: io::Error| match error.kind() {
+                ErrorKind::InvalidFilename => {
+                    let name = Path::new(&path).strip_prefix(WORK).unwrap_or(path.as_ref());
+                    Failure::invalid(format!("cannot create the input {name:?}: {error}"))
+                }
+                _ => error.into(),
+            };
+
+            match (&kind, tree) {
+                (
+                    &Kind::Copy {
+                        content,
+                        is_executable,
+                    },
+                    Some(tree),
+                ) => {
+                    let mode = if is_executable { 0o755 } else { 0o644 };
+                    let mut file =
+                        inputs::create(&target, mode, self.owner).map_err(cannot_create)?;
+                    sources.copy(launch, tree, content, &mut file, &mut left_bytes)?;
+                }
+                (Kind::Symlink(text), _) => {
+                    symlink(text, &target).map_err(cannot_create)?;
+                    lchown(&target, self.owner, self.owner)?;
+                }
+                _ => self.create_directory(&path).map_err(cannot_create)?,
+            }
+
+            // With a new time, `make` would take a restored target for up to date.
+            if kind != Kind::Directory
+                && let Some(time) = modified.or_else(|| original_times.get(&path).copied())
+            {
+                self.set_modified(&path, time)?;
+            }
+
+            let state = self.observe(&path)?;
+            if let Some(entry) = self.entries.get_mut(&path) {
+                entry.state = Some(state);
+            }
+        }
+        Ok(())
+    }
+
+    /// Runs after all entries exist, because adding one changes the modification time of its
+    /// directory.
+    fn restore_directory_times(&mut self) -> io::Result<()> {
+        let directories = self
+            .entries
+            .iter()
+            .filter(|(_, entry)| entry.kind == Kind::Directory);
+        let timed =
+            directories.filter_map(|(path, entry)| entry.modified.map(|time| (path.clone(), time)));
+        for (path, time) in timed.collect::<Vec<_>>() {
+            if stat(&self.root, &path)?.is_some_and(|current| modified_time(&current) != time) {
+                self.set_modified(&path, time)?;
+                let state = self.observe(&path)?;
+                self.entries
+                    .entry(path)
+                    .and_modify(|entry| entry.state = Some(state));
+            }
+        }
+        Ok(())
+    }
+
+    pub(crate) fn set_modified(&self, path: &OsStr, time: Timespec) -> io::Result<()> {
+        let times = Timestamps {
+            last_access: time,
+            last_modification: time,
+        };
+        Ok(rustix::fs::utimensat(
+            &self.root,
+            path,
+            &times,
+            AtFlags::SYMLINK_NOFOLLOW,
+        )?)
+    }
+
+    fn create_directory(&self, path: &OsStr) -> io::Result<()> {
+        let path = self.dir.0.join(path);
+        fs::create_dir(&path)?;
+        if self.owner.is_some() {
+            lchown(path, self.owner, self.owner)
+        } else {
+            Ok(())
+        }
+    }
+
+    fn add_fixed(&mut self, path: OsString) -> io::Result<()> {
+        let state = Some(self.observe(&path)?);
+        self.entries.insert(
+            path,
+            Entry {
+                kind: Kind::Fixed,
+                tree: None,
+                modified: None,
+                state,
+            },
+        );
+        Ok(())
+    }
+
+    fn observe(&mut self, path: &OsStr) -> io::Result<State> {
+        let stat = stat(&self.root, path)?.ok_or(ErrorKind::NotFound)?;
+        self.newest_ns = self.newest_ns.max(changed_ns(&stat));
+        let xattrs = if is_directory(&stat) {
+            xattrs(&self.dir.0.join(path))?
+        } else {
+            Vec::new()
+        };
+        Ok(State { stat, xattrs })
+    }
+
+    /// Reads the file system's clock, so that entries with an earlier change time can be trusted.
+    fn seal(&mut self, may_wait: bool) -> io::Result<()> {
+        let deadline = sys::time(ClockId::Monotonic)
+            + if may_wait {
+                CLOCK_WAIT_MAX
+            } else {
+                Duration::ZERO
+            };
+
+        // Since Linux 6.13, the second attempt gets a fine-grained time, because the first one has
+        // been read.
+        for attempt in 0.. {
+            if self.sealed_ns > self.newest_ns || !RELIABLE_TYPES.contains(&self.file_system) {
+                break;
+            }
+            if attempt >= 2 {
+                if sys::time(ClockId::Monotonic) >= deadline {
+                    break;
+                }
+                std::thread::sleep(Duration::from_millis(1));
+            }
+            rustix::fs::futimens(&self.root, &TOUCH)?;
+            self.sealed_ns = changed_ns(&rustix::fs::fstat(&self.root)?);
+        }
+        Ok(())
+    }
+
+    pub(crate) fn meter(&self, launch: &Launch) -> io::Result<DiskMeter> {
+        let own = launch
+            .access
+            .writable
+            .iter()
+            .filter(|dir| !launch.is_linked(dir));
+        let mut dirs = own
+            .map(|dir| dir.canonicalize())
+            .collect::<io::Result<Vec<_>>>()?;
+        let mut initial = Walk::of(&dirs).usage;
+        dirs.extend([WORK, TEMP, STDIN].map(|name| self.dir.0.join(name)));
+
+        if launch.stdin.is_some() {
+            initial = initial.plus(Usage {
+                bytes: self.dir.stdin().metadata()?.len(),
+                entries: 1,
+            });
+        }
+
+        for entry in self.entries.values() {
+            let bytes = match (&entry.kind, &entry.state) {
+                (Kind::Copy { content, .. }, _) => content.size,
+                (_, Some(state)) if !is_directory(&state.stat) => {
+                    state.stat.st_size.cast_unsigned()
+                }
+                _ => 0,
+            };
+            initial = initial.plus(Usage { bytes, entries: 1 });
+        }
+
+        let is_in_memory = self.file_system == libc::TMPFS_MAGIC as u32;
+        let initial_caches = caches::recorded(launch);
+        Ok(DiskMeter {
+            dirs,
+            shared_memory: self.dir.shared_memory(),
+            initial,
+            initial_caches,
+            is_in_memory,
+        })
+    }
+
+    /// Opens the working directory, so that no link of the job leads out of it.
+    pub(crate) fn open(&self) -> io::Result<ConfinedDir> {
+        Ok(ConfinedDir::open(
+            &self.dir.work(),
+            Rules {
+                allows_hidden: true,
+                is_durable: false,
+            },
+        )?)
+    }
+
+    /// Returns `false` if the part has certainly not touched this entry of the sandbox's directory.
+    pub(super) fn is_touched(&self, path: &OsStr) -> bool {
+        self.entries
+            .get(path)
+            .is_none_or(|entry| self.may_differ(path, entry))
+    }
+
+    fn may_differ(&self, path: &OsStr, entry: &Entry) -> bool {
+        let both = entry
+            .state
+            .as_ref()
+            .zip(stat(&self.root, path).ok().flatten());
+        !both.is_some_and(|(state, current)| is_unchanged(&state.stat, &current, self.sealed_ns))
+    }
+
+    /// Returns whether this path of the working directory existed when the part started.
+    pub(super) fn has_input(&self, path: &str) -> bool {
+        path.is_empty()
+            || self
+                .entries
+                .contains_key(Path::new(WORK).join(path).as_os_str())
+    }
+
+    /// Returns the inputs that the part may have changed or removed, by their paths in the working
+    /// directory. That directory has the empty path.
+    pub(super) fn touched_inputs(&self) -> BTreeMap<&str, Input> {
+        let mut touched = BTreeMap::new();
+        for (path, entry) in &self.entries {
+            let Some(text) = path.to_str() else { continue };
+            let (top, name) = text.split_once('/').unwrap_or((text, ""));
+            if top != WORK || !self.may_differ(path, entry) {
+                continue;
+            }
+
+            let input = match &entry.kind {
+                Kind::Fixed | Kind::Directory => Input::Directory,
+                &Kind::Copy {
+                    content,
+                    is_executable,
+                } => {
+                    let modified = entry.state.as_ref().map(|state| modified_time(&state.stat));
+                    Input::File {
+                        content,
+                        is_executable,
+                        modified,
+                    }
+                }
+                Kind::Symlink(target) => Input::Symlink(target.into()),
+            };
+            touched.insert(name, input);
+        }
+
+        self.is_work_intact.set(touched.is_empty());
+        touched
+    }
+
+    /// Removes everything that the last part has added or changed. [`Self::fill`] creates what is
+    /// then missing.
+    pub(crate) fn reset(&mut self) -> io::Result<()> {
+        // We have added this before sealing, so with a coarse clock its directory may look
+        // unchanged.
+        remove_tree(&self.dir.stdin())?;
+
+        let mut changed_dirs = Vec::new();
+        let is_work_intact = self.is_work_intact.take();
+        for (path, entry) in &mut self.entries {
+            if is_work_intact && path.as_bytes().starts_with(WORK.as_bytes()) {
+                continue;
+            }
+            let Some(state) = &entry.state else { continue };
+            let current = stat(&self.root, path)?;
+            if current.is_some_and(|current| is_unchanged(&state.stat, &current, self.sealed_ns)) {
+                continue;
+            }
+
+            let host_path = self.dir.0.join(path);
+            if current.is_some_and(|current| is_same_directory(&state.stat, &current))
+                && xattrs(&host_path)? == state.xattrs
+            {
+                changed_dirs.push(path.clone());
+            } else if entry.kind == Kind::Fixed {
+                return Err(io::Error::other(
+                    "the job has changed a directory that cannot be replaced",
+                ));
+            } else {
+                remove_tree(&host_path)?;
+                self.original_times
+                    .insert(path.clone(), modified_time(&state.stat));
+                entry.state = None;
+            }
+        }
+
+        for path in changed_dirs {
+            self.remove_strangers(&path)?;
+        }
+        Ok(())
+    }
+
+    /// Removes the entries of a directory that should not exist, and the times that the job may
+    /// have given it.
+    fn remove_strangers(&mut self, dir: &OsStr) -> io::Result<()> {
+        let children = fs::read_dir(self.dir.0.join(dir))?
+            .map(|child| Ok(Path::new(dir).join(child?.file_name())));
+        for path in children.collect::<io::Result<Vec<_>>>()? {
+            if !self.entries.contains_key(path.as_os_str()) {
+                remove_tree(&self.dir.0.join(path))?;
+            }
+        }
+
+        rustix::fs::utimensat(&self.root, dir, &TOUCH, AtFlags::SYMLINK_NOFOLLOW)?;
+        let current = stat(&self.root, dir)?.ok_or(ErrorKind::NotFound)?;
+        self.newest_ns = self.newest_ns.max(changed_ns(&current));
+        if let Some(state) = self
+            .entries
+            .get_mut(dir)
+            .and_then(|entry| entry.state.as_mut())
+        {
+            state.stat = current;
+        }
+        Ok(())
+    }
+}
+
+fn stat(root: &File, path: &OsStr) -> io::Result<Option<Stat>> {
+    match rustix::fs::statat(root, path, AtFlags::SYMLINK_NOFOLLOW) {
+        Err(Errno::NOENT) => Ok(None),
+        stat => Ok(Some(stat?)),
+    }
+}
+
+pub(crate) fn timespec(ns: i64) -> Timespec {
+    Timespec {
+        tv_sec: ns.div_euclid(1_000_000_000),
+        tv_nsec: ns.rem_euclid(1_000_000_000),
+    }
+}
+
+pub(super) fn modified_time(stat: &Stat) -> Timespec {
+    Timespec {
+        tv_sec: stat.st_mtime,
+        tv_nsec: stat.st_mtime_nsec as _,
+    }
+}
+
+fn changed_ns(stat: &Stat) -> i128 {
+    i128::from(stat.st_ctime) * 1_000_000_000 + i128::from(stat.st_ctime_nsec)
+}
+
+fn is_directory(stat: &Stat) -> bool {
+    FileType::from_raw_mode(stat.st_mode) == FileType::Directory
+}
+
+fn is_unchanged(recorded: &Stat, current: &Stat, sealed_ns: i128) -> bool {
+    recorded.st_ino == current.st_ino
+        && changed_ns(recorded) == changed_ns(current)
+        && changed_ns(recorded) < sealed_ns
+}
+
+fn is_same_directory(recorded: &Stat, current: &Stat) -> bool {
+    let identity = |stat: &Stat| (stat.st_ino, stat.st_mode, stat.st_uid, stat.st_gid);
+    is_directory(current) && identity(recorded) == identity(current)
+}
+
+/// Returns the extended attributes of a directory.
+fn xattrs(dir: &Path) -> io::Result<Vec<(Vec<u8>, Vec<u8>)>> {
+    let mut names = [0; XATTR_BYTES_MAX];
+    let length = match rustix::fs::llistxattr(dir, &mut names) {
+        Err(Errno::NOTSUP) => 0,
+        length => length?,
+    };
+    let mut xattrs = Vec::new();
+    for name in names[..length]
+        .split(|byte| *byte == 0)
+        .filter(|name| !name.is_empty())
+    {
+        let mut value = [0; XATTR_BYTES_MAX];
+        let length = rustix::fs::lgetxattr(dir, name, &mut value)?;
+        xattrs.push((name.to_vec(), value[..length].to_vec()));
+    }
+    Ok(xattrs)
+}
+
+/// Returns the entries of a working directory without inputs.
+fn initial_entries(outputs: Outputs) -> BTreeMap<OsString, Entry> {
+    match outputs {
+        Outputs::OutDir | Outputs::Changes => {
+            BTreeMap::from([(OUT.into(), Entry::missing(Kind::Directory))])
+        }
+        Outputs::Project => BTreeMap::new(),
+    }
+}

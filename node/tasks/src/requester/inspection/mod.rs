@@ -1,0 +1,7 @@
+//! What clients can see of tasks: their parts, logs, files and tunnels, and the usage of the pool.
+
+mod files;
+mod logs;
+mod parts;
+pub(super) mod pool;
+mod tunnels;

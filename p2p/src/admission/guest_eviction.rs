@@ -1,0 +1,40 @@
+//! Connection eviction for the guests of a private mesh.
+//!
+//! An applicant looks like any other guest until it has sent its invitation. If a full pool refused
+//! new connections, strangers could block admissions by staying connected. So a new guest replaces
+//! one of the most crowded prefix.
+
+use std::time::Duration;
+
+use libp2p::swarm::ConnectionId;
+
+use crate::peers::address_prefix::AddressPrefix;
+
+/// Time for which a guest is safe from its own prefix, so that many applicants of one network do
+/// not evict each other.
+const STAY_MIN: Duration = Duration::from_secs(5);
+
+/// A guest's inbound connection.
+pub(crate) struct Guest {
+    pub(crate) id: ConnectionId,
+    pub(crate) prefix: AddressPrefix,
+    pub(crate) age: Duration,
+}
+
+/// Returns the connection that a new guest from `prefix` replaces, if any.
+pub(crate) fn victim(guests: &[Guest], prefix: AddressPrefix) -> Option<ConnectionId> {
+    let crowd =
+        |prefix: AddressPrefix| guests.iter().filter(|guest| guest.prefix == prefix).count();
+    let must_yield = |guest: &&Guest| {
+        if guest.prefix == prefix {
+            guest.age >= STAY_MIN
+        } else {
+            crowd(guest.prefix) > crowd(prefix)
+        }
+    };
+    guests
+        .iter()
+        .filter(must_yield)
+        .max_by_key(|guest| (crowd(guest.prefix), guest.age))
+        .map(|guest| guest.id)
+}

@@ -1,0 +1,252 @@
+//! Keepalives and the idle timeout on the direct connections of a private mesh.
+//!
+//! Any received data shows that a member is alive, so a connection that is in use needs no
+//! keepalives. On an idle one, each side sends a frame that needs no answer. Unlike a TCP keepalive,
+//! it comes from the process, so a member that hangs is noticed too.
+//!
+//! Rust's Yamux has no keepalive setting, so [`KeepaliveSocket`] adds the frames below it.
+
+use std::io;
+use std::pin::Pin;
+use std::sync::Arc;
+use std::task::{Context, Poll, ready};
+use std::time::Duration;
+
+use futures::future::{Either, Ready};
+use futures::{AsyncRead, AsyncWrite, FutureExt as _};
+use libp2p::core::UpgradeInfo;
+use libp2p::core::upgrade::{InboundConnectionUpgrade, OutboundConnectionUpgrade};
+use libp2p::{PeerId, yamux};
+use tokio::time::Sleep;
+
+use crate::clock::{self, Instant};
+use crate::config::Timing;
+use crate::counters::Live;
+use crate::peers::directory::Directory;
+use crate::peers::remote::{PeerClass, PeerClassifier};
+use crate::peers::table::OWN_STALL;
+
+/// A Yamux window update of zero bytes for no stream, which the receiver ignores.
+const FRAME: [u8; 12] = [0, 1, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0];
+/// A distant member may be silent for this many round trips more. TCP's retransmission timeout
+/// exceeds a round trip and doubles, so three losses in a row take more than seven.
+const EXTRA_ROUND_TRIPS: u32 = 10;
+const EXTRA_SILENCE_MAX: Duration = Duration::from_secs(10);
+
+/// What the keepalives of all connections share.
+pub(crate) struct Keepalives {
+    pub(crate) timing: Timing,
+    pub(crate) classifier: PeerClassifier,
+    pub(crate) directory: Arc<Directory>,
+    pub(crate) counters: Arc<Live>,
+}
+
+/// The upgrade of one connection to Yamux.
+#[derive(Clone)]
+pub(crate) struct Upgrade {
+    pub(crate) yamux: yamux::Config,
+    pub(crate) peer: PeerId,
+    /// `None` on a public network, and for a circuit, which ends with the connections that carry it.
+    pub(crate) keepalives: Option<Arc<Keepalives>>,
+}
+
+impl Upgrade {
+    fn wrap<S>(&self, socket: S) -> Either<KeepaliveSocket<S>, S> {
+        let Some(shared) = &self.keepalives else {
+            return Either::Right(socket);
+        };
+        let now = clock::now();
+        let is_member = shared.classifier.of(&self.peer) != PeerClass::Unregistered;
+        Either::Left(KeepaliveSocket {
+            socket,
+            peer: self.peer,
+            shared: Arc::clone(shared),
+            written_at: now,
+            heard_at: is_member.then_some(now),
+            timer: Box::pin(tokio::time::sleep(shared.timing.keepalive)),
+            unsent: &[],
+        })
+    }
+}
+
+impl UpgradeInfo for Upgrade {
+    type Info = <yamux::Config as UpgradeInfo>::Info;
+    type InfoIter = <yamux::Config as UpgradeInfo>::InfoIter;
+
+    fn protocol_info(&self) -> Self::InfoIter {
+        self.yamux.protocol_info()
+    }
+}
+
+impl<S: AsyncRead + AsyncWrite + Send + Unpin + 'static> InboundConnectionUpgrade<S> for Upgrade {
+    type Output = yamux::Muxer<Either<KeepaliveSocket<S>, S>>;
+    type Error = io::Error;
+    type Future = Ready<io::Result<Self::Output>>;
+
+    fn upgrade_inbound(self, socket: S, info: Self::Info) -> Self::Future {
+        let socket = self.wrap(socket);
+        self.yamux.upgrade_inbound(socket, info)
+    }
+}
+
+impl<S: AsyncRead + AsyncWrite + Send + Unpin + 'static> OutboundConnectionUpgrade<S> for Upgrade {
+    type Output = yamux::Muxer<Either<KeepaliveSocket<S>, S>>;
+    type Error = io::Error;
+    type Future = Ready<io::Result<Self::Output>>;
+
+    fn upgrade_outbound(self, socket: S, info: Self::Info) -> Self::Future {
+        let socket = self.wrap(socket);
+        self.yamux.upgrade_outbound(socket, info)
+    }
+}
+
+/// A socket between Noise and Yamux that sends keepalives, and fails when its peer is silent.
+pub(crate) struct KeepaliveSocket<S> {
+    socket: S,
+    peer: PeerId,
+    shared: Arc<Keepalives>,
+    written_at: Instant,
+    /// `None` for a guest, which need not send keepalives. Its stay is limited anyway.
+    heard_at: Option<Instant>,
+    /// Fires no later than the next deadline. Traffic does not reset it.
+    timer: Pin<Box<Sleep>>,
+    /// The rest of a keepalive frame, which must precede the next write.
+    unsent: &'static [u8],
+}
+
+impl<S> KeepaliveSocket<S> {
+    /// Returns an error once the peer has been silent for too long. Until then, it also wakes the
+    /// task whenever a keepalive is due.
+    fn poll_silence(&mut self, cx: &mut Context<'_>) -> Poll<io::Error> {
+        ready!(self.timer.poll_unpin(cx));
+        let now = clock::now();
+        let timing = &self.shared.timing;
+
+        let keepalive_at = self.written_at + timing.keepalive;
+        let mut wake_at = if keepalive_at > now {
+            keepalive_at
+        } else {
+            now + timing.keepalive
+        };
+
+        if let Some(heard_at) = &mut self.heard_at {
+            let info = self.shared.directory.info(&self.peer);
+            let limit = silence_max(timing, info.and_then(|info| info.rtt));
+            match silent_since(now, *heard_at, limit) {
+                Some(since) => *heard_at = since,
+                None => {
+                    self.shared.counters.node.silent_closed.one();
+                    let cause = format!("the peer has sent nothing for {limit:.1?}");
+                    return Poll::Ready(io::Error::new(io::ErrorKind::TimedOut, cause));
+                }
+            }
+            wake_at = wake_at.min(*heard_at + limit);
+        }
+
+        // The next poll flushes a due keepalive, and registers with the timer.
+        self.timer.as_mut().reset(wake_at.into());
+        cx.waker().wake_by_ref();
+        Poll::Pending
+    }
+}
+
+impl<S: AsyncWrite + Unpin> KeepaliveSocket<S> {
+    fn poll_unsent(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        while !self.unsent.is_empty() {
+            let bytes = ready!(Pin::new(&mut self.socket).poll_write(cx, self.unsent))?;
+            if bytes == 0 {
+                return Poll::Ready(Err(io::ErrorKind::WriteZero.into()));
+            }
+            self.unsent = self.unsent.get(bytes..).unwrap_or_default();
+        }
+        Poll::Ready(Ok(()))
+    }
+}
+
+impl<S: AsyncRead + Unpin> AsyncRead for KeepaliveSocket<S> {
+    fn poll_read(
+        mut self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        buffer: &mut [u8],
+    ) -> Poll<io::Result<usize>> {
+        let Poll::Ready(read) = Pin::new(&mut self.socket).poll_read(cx, buffer) else {
+            return self.poll_silence(cx).map(Err);
+        };
+        if let Some(heard_at) = &mut self.heard_at {
+            *heard_at = clock::now();
+        }
+        Poll::Ready(read)
+    }
+}
+
+impl<S: AsyncWrite + Unpin> AsyncWrite for KeepaliveSocket<S> {
+    fn poll_write(
+        mut self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        buffer: &[u8],
+    ) -> Poll<io::Result<usize>> {
+        ready!(self.poll_unsent(cx))?;
+        self.written_at = clock::now();
+        Pin::new(&mut self.socket).poll_write(cx, buffer)
+    }
+
+    /// Yamux flushes whenever its task wakes, and only between frames.
+    fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        let now = clock::now();
+        if self.unsent.is_empty() && now >= self.written_at + self.shared.timing.keepalive {
+            self.shared.counters.node.keepalives_sent.one();
+            self.written_at = now;
+            self.unsent = &FRAME;
+        }
+
+        ready!(self.poll_unsent(cx))?;
+        Pin::new(&mut self.socket).poll_flush(cx)
+    }
+
+    fn poll_close(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Pin::new(&mut self.socket).poll_close(cx)
+    }
+}
+
+fn silence_max(timing: &Timing, rtt: Option<Duration>) -> Duration {
+    let extra = rtt.unwrap_or_default().saturating_mul(EXTRA_ROUND_TRIPS);
+    timing.member_silence + extra.min(EXTRA_SILENCE_MAX)
+}
+
+/// Returns the time from which a peer's silence counts, or `None` if it has reached `limit`. If this
+/// process was paused past the deadline, the silence counts from `now`.
+fn silent_since(now: Instant, heard_at: Instant, limit: Duration) -> Option<Instant> {
+    match now.checked_duration_since(heard_at + limit) {
+        None => Some(heard_at),
+        Some(late) if late > OWN_STALL => Some(now),
+        Some(_) => None,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn silence_closes_connection_unless_this_process_was_paused() {
+        let t = clock::now();
+        let limit = Duration::from_secs(8);
+        assert_eq!(silent_since(t + limit / 2, t, limit), Some(t));
+        assert_eq!(silent_since(t + limit, t, limit), None);
+        assert_eq!(silent_since(t + 2 * limit, t, limit), Some(t + 2 * limit));
+    }
+
+    #[test]
+    fn distant_member_may_lose_a_keepalive_three_times() {
+        let timing = Timing::private();
+        let rtt = Duration::from_millis(600);
+
+        // A full uplink doubles the round trip, and Linux adds at least 200 ms.
+        let retransmission = 2 * rtt + Duration::from_millis(200);
+        let gap = timing.keepalive + (1 + 2 + 4) * retransmission;
+        assert!(gap < silence_max(&timing, Some(rtt)));
+
+        let longest = silence_max(&timing, Some(Duration::MAX));
+        assert_eq!(longest, Duration::from_secs(20));
+    }
+}
