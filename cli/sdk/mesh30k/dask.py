@@ -11,6 +11,8 @@ from __future__ import annotations
 
 import asyncio
 import atexit
+import json
+import logging
 import os
 import socket
 import subprocess
@@ -22,6 +24,7 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Any
 
+import dask.config  # type: ignore[import-not-found, unused-ignore]
 import distributed.deploy  # type: ignore[import-not-found, unused-ignore]
 from distributed.core import Status, rpc  # type: ignore[import-not-found, unused-ignore]
 from tornado.ioloop import PeriodicCallback  # type: ignore[import-not-found, unused-ignore]
@@ -37,6 +40,8 @@ from ._worker import MODULES_DIR
 
 __all__ = ["Cluster"]
 
+log = logging.getLogger("mesh30k")
+
 SCHEDULER_PORT = 8786
 DASHBOARD_PORT = 8787
 # What a rank needs besides its worker, for the nanny and the scheduler.
@@ -47,6 +52,14 @@ POLL_SECONDS = 0.25
 CLOSE_SECONDS = 30
 LOG_TAIL_CHARS = 4_000
 UNTRUSTED_HOSTS = "Dask unpickles its results, so the cluster's hosts can run code as you; if you trust them, pass trust_hosts=True"
+CONFIG_VARIABLE = "DASK_INTERNAL_INHERIT_CONFIG"
+# The settings and sections of Dask's schema that describe one machine's files, addresses or connections.
+LOCAL_SETTINGS = """
+    temporary-directory scheduler-address logging logging-file-config distributed.logging distributed.logging-file-config
+    distributed.comm.default-scheme distributed.comm.require-encryption distributed.comm.tls distributed.comm.ucx
+    distributed.client.security-loader distributed.dashboard.link distributed.scheduler.contact-address
+    distributed.scheduler.dashboard.tls distributed.scheduler.dashboard.bokeh-application
+""".split()
 
 # The arguments are the threads, the worker's memory limit in bytes, and the directories of the caller's modules.
 RANK_SCRIPT = f"""
@@ -81,7 +94,7 @@ class Cluster(distributed.deploy.Cluster):  # type: ignore[misc]
     `cpus`, `memory` (bytes, or such as "8GiB") and `gpus` apply to each worker. The workers get this interpreter's
     environment, and a copy of the current directory as with `mesh30k run --project`. `environment` replaces the former
     with a file as for `mesh30k run --environment`, or with a list of requirements and this version of Dask.
-    `options` are further arguments of `mesh30k run`.
+    `options` are further arguments of `mesh30k run`. The current Dask configuration is sent as a secret.
 
     The constructor waits until all workers are there. It raises `JobFailed` if the task ends before that.
     """
@@ -120,13 +133,14 @@ class Cluster(distributed.deploy.Cluster):  # type: ignore[misc]
         self._directory = tempfile.TemporaryDirectory(prefix="mesh30k-dask-")
         self._log = Path(self._directory.name, "log")
         self._shown_bytes = 0
+        self._config = dask.config.serialize(cluster_config())
         input_options, import_path = inputs(self._directory.name)
         self._scheduler_port, self._dashboard_port = free_ports()
         self._command = [
             sys.executable, "-I", "-S", "-c", GUARD_SCRIPT, str(os.getpid()), self._directory.name,
             program, "run", "--name=dask", f"--nodes={workers}", "--share-hosts", f"--cpus={cpus}", f"--gpus={gpus}",
             f"--port={self._scheduler_port}:{SCHEDULER_PORT}", f"--port={self._dashboard_port}:{DASHBOARD_PORT}",
-            f"--memory={job_bytes >> 20}MiB",
+            f"--memory={job_bytes >> 20}MiB", f"--env={CONFIG_VARIABLE}",
             f"--environment={environment_argument(environment, self._directory.name)}",
             *(option for option in input_options if option not in options),
             *(f"--host={host}" for host in hosts),
@@ -173,6 +187,7 @@ class Cluster(distributed.deploy.Cluster):  # type: ignore[misc]
         self.status = Status.starting
         # The workers get the modules in it, so the command need not warn that it does not send this variable.
         variables = {name: value for name, value in os.environ.items() if name != "PYTHONPATH"}
+        variables[CONFIG_VARIABLE] = self._config
         with self._log.open("wb") as log:
             # In a session of its own, the task survives the interruption of a notebook's cell.
             self._process = subprocess.Popen(
@@ -254,6 +269,48 @@ def memory_per_core(hosts: Sequence[str | int]) -> int:
     if not shares:
         raise JobFailed("no host offers a core now; check `mesh30k status`, or set memory= in order to wait for one")
     return int(min(shares))
+
+
+def cluster_config() -> dict[str, Any]:
+    """Returns the settings that differ from Dask's defaults, and warns of those that cannot be sent."""
+    left_out: list[str] = []
+    # Dask also stores the variable itself as a setting.
+    config = {key: value for key, value in dask.config.config.items() if key != "internal_inherit_config"}
+    changed = changed_settings(config, dask.config.merge(*dask.config.defaults), "", left_out)
+    if left_out:
+        log.warning(
+            "mesh30k: the cluster does not get these Dask settings, which describe this machine or are not JSON values: %s",
+            ", ".join(sorted(left_out)),
+        )
+    return changed
+
+
+def changed_settings(section: dict[str, Any], defaults: Any, prefix: str, left_out: list[str]) -> dict[str, Any]:
+    """Returns the part of `section` to send, and adds the names of its other changes to `left_out`."""
+    defaults = defaults if isinstance(defaults, dict) else {}
+    changed = {}
+    for key, value in section.items():
+        name = f"{prefix}{key}"
+        default_key = dask.config.canonical_name(key, defaults)
+        if isinstance(value, dict) and value and all(isinstance(inner, str) for inner in value):
+            if inner_changes := changed_settings(value, defaults.get(default_key), f"{name}.", left_out):
+                changed[key] = inner_changes
+        elif not survives_json(value):
+            left_out.append(name)
+        elif default_key in defaults and value == defaults[default_key]:
+            continue
+        elif any(f"{name}.".replace("_", "-").startswith(f"{local}.") for local in LOCAL_SETTINGS):
+            left_out.append(name)
+        else:
+            changed[key] = value
+    return changed
+
+
+def survives_json(value: Any) -> bool:
+    try:
+        return bool(json.loads(json.dumps(value)) == value)
+    except (TypeError, ValueError):
+        return False
 
 
 def inputs(directory: str) -> tuple[list[str], list[str]]:
