@@ -7,7 +7,7 @@
 //!
 //! | module | provides |
 //! |---|---|
-//! | [`files`] | atomic writes, spare copies, journals, and confinement of untrusted paths |
+//! | [`files`] | atomic writes, spare copies, and confinement of untrusted paths |
 //! | [`control`] | settings of processes and threads, such as those of `prctl` |
 //! | [`descriptors`] | passing open files to another process |
 //! | [`launch`] | starting a prepared program at an instant |

@@ -422,7 +422,7 @@ impl From<UploadError> for ApiError {
             UploadError::Quota(_) | UploadError::LoginQuota(_) | UploadError::CallQuota(_) => {
                 Self::conflict(error.to_string())
             }
-            UploadError::Journal(_) => Self::internal(&error),
+            UploadError::Store(_) => Self::internal(&error),
         }
     }
 }

@@ -22,8 +22,8 @@ struct Mechanism {
 
 const MECHANISMS: &[Mechanism] = &[
     Mechanism {
-        name: "mesh30k_platform::files::journal",
-        home: "node/platform/src/files/journal/",
+        name: "mesh30k_home::store",
+        home: "node/home/src/store/",
         signs: &[
             (".append(true)", "File::options().append(true).open(path)?"),
             (

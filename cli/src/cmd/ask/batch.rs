@@ -158,7 +158,7 @@ impl Answers<'_> {
                 if show::is_tie(&answer) {
                     json["error"] = "the models are tied".into();
                 } else {
-                    slot.save(json.clone())?;
+                    slot.save(&json)?;
                 }
                 json
             }

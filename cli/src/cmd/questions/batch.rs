@@ -1,38 +1,29 @@
 //! A batch of requests that resumes after an interruption.
 //!
-//! Each answer goes to a journal, until the caller has finished with all of them. An answer is
+//! Each answer goes to a journal, until the caller has finished with all of them. The journal is a
+//! directory with a [`Store`] of its own, because the node may be on another machine. An answer is
 //! found by its request, so a request that was edited meanwhile is sent again.
 
 use std::collections::BTreeMap;
-use std::fs::File;
+use std::fs::{self, File};
+use std::marker::PhantomData;
 use std::ops::ControlFlow;
 use std::path::PathBuf;
 
 use anyhow::{Context as _, Result};
 use mesh30k_client::ClientError;
 use mesh30k_client::models::ChatAnswer;
+use mesh30k_home::store::{self, Store, Table};
 use mesh30k_ledger::types::Hash;
 use mesh30k_models::RequestBody;
-use mesh30k_platform::files::journal::{Format, Journal};
 use mesh30k_terminal::count;
+use serde::Serialize;
 use serde::de::DeserializeOwned;
-use serde::{Deserialize, Serialize};
 
 use super::Pool;
 use crate::exit::RefusedError;
 use crate::output::note;
 use crate::progress::Progress;
-
-const FORMAT: Format = Format {
-    name: "answers",
-    version: 1,
-};
-
-#[derive(Serialize, Deserialize)]
-struct Saved<T> {
-    key: Hash,
-    answer: T,
-}
 
 /// A request that has no answer yet.
 struct Pending {
@@ -43,12 +34,14 @@ struct Pending {
 
 /// Requests whose answers are saved as `T`.
 pub(crate) struct Batch<T> {
-    journal: Journal<Saved<T>>,
+    path: PathBuf,
+    store: Store,
     /// The file whose lock keeps a second command away from the journal, and its path.
     lock: (File, PathBuf),
     pending: Vec<Pending>,
     /// The request of each of `pending`.
     requests: Vec<RequestBody>,
+    answers: PhantomData<T>,
 }
 
 /// The place of one request's answer. If nothing is saved there, the next run asks again.
@@ -56,7 +49,7 @@ pub(crate) struct Slot<'a, T> {
     /// The request's place among those of [`Batch::open`].
     pub(crate) index: usize,
     key: Hash,
-    journal: &'a mut Journal<Saved<T>>,
+    batch: &'a Batch<T>,
 }
 
 impl<T: Serialize + DeserializeOwned> Batch<T> {
@@ -74,22 +67,21 @@ impl<T: Serialize + DeserializeOwned> Batch<T> {
         lock.try_lock()
             .map_err(|_| RefusedError("another command is asking these questions".to_owned()))?;
 
-        let (journal, saved) = match Journal::<Saved<T>>::open(path.clone(), FORMAT) {
-            Err(error) if error.is_not_found() => (Journal::create(path, FORMAT, &[])?, Vec::new()),
-            opened => {
-                opened.context("cannot resume; delete this file to ask all questions again")?
-            }
+        let cannot_resume = || {
+            format!(
+                "cannot resume; delete {} to ask all questions again",
+                path.display()
+            )
         };
-        let mut saved: BTreeMap<Hash, T> = saved
-            .into_iter()
-            .map(|Saved { key, answer }| (key, answer))
-            .collect();
+        let store = Store::open(&path).with_context(cannot_resume)?;
 
         let mut batch = Self {
-            journal,
+            path: path.clone(),
+            store,
             lock: (lock, lock_path),
             pending: Vec::new(),
             requests: Vec::new(),
+            answers: PhantomData,
         };
         let model_file = model_file.unwrap_or(Hash::ZERO);
         let mut answers = Vec::new();
@@ -108,7 +100,10 @@ impl<T: Serialize + DeserializeOwned> Batch<T> {
                 ],
             );
 
-            let answer = saved.remove(&key);
+            let answer: Option<T> = batch
+                .store
+                .get_json(Table::Answers, key.as_bytes())
+                .with_context(cannot_resume)?;
             if answer.is_none() {
                 batch.pending.push(Pending { index, key });
                 batch.requests.push(request);
@@ -146,7 +141,7 @@ impl<T: Serialize + DeserializeOwned> Batch<T> {
             let slot = Slot {
                 index,
                 key,
-                journal: &mut self.journal,
+                batch: self,
             };
             progress.hide();
             if let Err(error) = on_result(slot, result) {
@@ -166,16 +161,20 @@ impl<T: Serialize + DeserializeOwned> Batch<T> {
 
     /// Deletes the journal, so that the next run asks every question again.
     pub(crate) fn finish(self) -> Result<()> {
-        self.journal.delete()?;
+        drop(self.store);
+        fs::remove_dir_all(&self.path)
+            .with_context(|| format!("cannot delete {}", self.path.display()))?;
         Ok(mesh30k_platform::files::remove(&self.lock.1)?)
     }
 }
 
 impl<T: Serialize + DeserializeOwned> Slot<'_, T> {
     /// Returns when the answer is on disk.
-    pub(crate) fn save(self, answer: T) -> Result<()> {
-        let key = self.key;
-        Ok(self.journal.append_durably(&[Saved { key, answer }])?)
+    pub(crate) fn save(self, answer: &T) -> Result<()> {
+        let mut changes = store::Batch::default();
+        changes.put_json(Table::Answers, self.key.as_bytes(), answer)?;
+        self.batch.store.write(changes)?;
+        Ok(self.batch.store.sync()?)
     }
 }
 

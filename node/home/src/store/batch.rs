@@ -27,6 +27,13 @@ pub enum Table {
     Runs = 8,
     /// The other values of each run, such as its plan and its results.
     RunItems = 9,
+    /// The results of plans' steps that later runs may reuse.
+    PlanCache = 10,
+    /// Which token has uploaded which blob.
+    Uploads = 11,
+    /// The answers of an unfinished batch of questions. The command keeps them in a store of its
+    /// own.
+    Answers = 12,
 }
 
 impl Table {

@@ -17,9 +17,6 @@ use super::stored_run::StoredRun;
 use crate::actions::Output;
 use crate::services::Services;
 
-/// The directory of the results that later runs may reuse, in the data directory.
-pub(super) const CACHE_DIR: &str = "plans/cache";
-
 /// The shared state of all runs. The methods that use blobs block.
 pub(super) struct Context {
     pub(super) services: Arc<Services>,
@@ -32,7 +29,7 @@ pub(super) struct Context {
 
 impl Context {
     pub(super) fn new(services: Arc<Services>) -> Self {
-        let cache = Mutex::new(Cache::new(&services.data_dir.join(CACHE_DIR)));
+        let cache = Mutex::new(Cache::new(services.store.clone()));
         Self {
             services,
             writing: Arc::default(),
@@ -83,7 +80,7 @@ impl Context {
     pub(super) fn keep(&self, key: Option<Hash>, output: Output) -> Result<Output, Failure> {
         self.sync(&output.leases)?;
         if let Some(key) = key {
-            self.cache.lock().insert(key, output.value.clone());
+            self.cache.lock().insert(key, &output.value);
         }
         Ok(output)
     }

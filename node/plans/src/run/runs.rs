@@ -1,9 +1,7 @@
 //! All runs of this node: starts new ones, restores stored ones, and forgets old ones.
 
 use std::collections::BTreeMap;
-use std::fs::DirBuilder;
 use std::io;
-use std::os::unix::fs::DirBuilderExt as _;
 use std::sync::Arc;
 
 use mesh30k_ledger::types::{Hash, Uftns};
@@ -18,7 +16,7 @@ use serde_json::value::{RawValue, to_raw_value};
 use tokio::sync::{OwnedMutexGuard, mpsc, watch};
 use tokio_util::sync::CancellationToken;
 
-use super::context::{CACHE_DIR, Context};
+use super::context::Context;
 use super::debug_log::run_span;
 use super::driver::{Driver, MESSAGES_MAX};
 use super::handle::Run;
@@ -56,11 +54,6 @@ impl Runs {
         };
 
         let services = &runs.context.services;
-        DirBuilder::new()
-            .recursive(true)
-            .mode(0o700)
-            .create(services.data_dir.join(CACHE_DIR))?;
-
         let writing = Arc::new(
             Arc::clone(&runs.context.writing)
                 .try_lock_owned()

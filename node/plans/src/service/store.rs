@@ -1,6 +1,7 @@
 //! The stored plans. Every method blocks.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::os::unix::fs::DirBuilderExt as _;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::{fs, io};
@@ -127,7 +128,10 @@ impl Store {
     pub(super) fn open(data_dir: &Path) -> io::Result<Self> {
         let dir = data_dir.join(STORED_DIR);
         let folders = data_dir.join(FOLDERS_DIR);
-        fs::create_dir_all(&dir)?;
+        fs::DirBuilder::new()
+            .recursive(true)
+            .mode(0o700)
+            .create(&dir)?;
         fs::create_dir_all(&folders)?;
 
         let mut records = Records::new();

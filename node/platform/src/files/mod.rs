@@ -8,11 +8,10 @@
 //! Use [`replace`] or [`create`] for content that is in memory. Only a crash can leave a temporary
 //! file; its name ends in [`TEMPORARY_SUFFIX`].
 //!
-//! Use a [`journal`] for a file that grows by one record at a time, and a [`confined`] directory
-//! for untrusted paths. [`project`] says which directories another machine's files may enter.
+//! Use a [`confined`] directory for untrusted paths. [`project`] says which directories another
+//! machine's files may enter.
 
 pub mod confined;
-pub mod journal;
 pub mod project;
 pub mod spare;
 

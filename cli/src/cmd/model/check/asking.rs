@@ -70,7 +70,7 @@ impl Start {
     /// Returns the path of a journal, and deletes that if it must not be used.
     pub(super) fn journal(self, path: PathBuf) -> Result<PathBuf> {
         if self == Self::Afresh {
-            if_present(fs::remove_file(&path))
+            if_present(fs::remove_dir_all(&path))
                 .with_context(|| format!("cannot delete {}", path.display()))?;
         }
         Ok(path)
@@ -129,7 +129,7 @@ impl Replies {
                 }
                 let reply = Reply::of_answer(answer);
                 self.replies[index] = Some(reply.clone());
-                slot.save(reply)
+                slot.save(&reply)
             }
             // A refusal is not saved, because its cause may be gone when the check resumes.
             Err(error) if is_refusal(&error) => {

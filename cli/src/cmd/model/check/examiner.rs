@@ -205,7 +205,7 @@ impl<'a> Examiner<'a> {
             let is_right = grading::read_verdict(&result?)
                 .with_context(|| format!("{model} cannot grade the reply to line {line}"))?;
             verdicts[slot.index] = Some(is_right);
-            slot.save(is_right)
+            slot.save(&is_right)
         })?;
         Ok((verdicts.into_iter().flatten().collect(), journal))
     }

@@ -7,16 +7,14 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::convert::Infallible;
 use std::fmt::Display;
-use std::io::ErrorKind;
-use std::path::PathBuf;
 use std::sync::Arc;
 
 use bytes::Bytes;
 use futures::{Stream, StreamExt as _, stream};
 use mesh30k_blobs::{BlobError, Blobs, Retention, quota_bytes};
+use mesh30k_home::store::{Batch, Store, StoreError, Table};
 use mesh30k_home::tokens::{TokenId, Tokens};
 use mesh30k_ledger::types::Hash;
-use mesh30k_platform::files::journal::{Format, Journal, JournalError};
 use mesh30k_tasks_core::users::upload_quota::{QuotaExceeded, Storage, UploadQuota};
 use mesh30k_types::blob::BlobRef;
 use mesh30k_types::caller::{Caller, Payer};
@@ -27,13 +25,8 @@ use crate::gate;
 use crate::requester::error::TaskError;
 use crate::services::{Services, blocking};
 
-const FILE: &str = "uploads.journal";
-const FORMAT: Format = Format {
-    name: "uploads",
-    version: 1,
-};
-/// The journal is compacted whenever it has doubled, but not below this many records.
-const COMPACTED_RECORDS_MIN: usize = 4_096;
+/// Stale proofs are deleted whenever the proofs have doubled, but not below this many.
+const COMPACTED_PROOFS_MIN: usize = 4_096;
 /// By default, this many tokens together can fill the blob store.
 const DEFAULT_SHARES: u64 = 4;
 /// All dashboard logins count as one token with this id, and have the default quota.
@@ -68,7 +61,7 @@ pub enum UploadError {
     #[error(transparent)]
     Blob(#[from] BlobError),
     #[error(transparent)]
-    Journal(#[from] JournalError),
+    Store(#[from] StoreError),
 }
 
 /// Stores the files of the node's clients. Clones share the same state.
@@ -76,14 +69,13 @@ pub enum UploadError {
 pub struct Uploads {
     blobs: Blobs,
     tokens: Tokens,
+    store: Store,
     state: Arc<Mutex<State>>,
 }
 
 #[derive(Default)]
 struct State {
     proofs: BTreeSet<Proof>,
-    /// Appends are not synced: after a power loss, a client only has to upload its files again.
-    journal: Option<Journal<Proof>>,
     /// Number of proofs after the last compaction.
     compacted: usize,
     quotas: BTreeMap<TokenId, UploadQuota>,
@@ -102,24 +94,25 @@ impl Uploads {
         let uploads = Self {
             blobs: services.blobs.clone(),
             tokens: services.tokens.clone(),
+            store: services.store.clone(),
             state: Arc::default(),
         };
 
-        match Journal::open(uploads.path(), FORMAT) {
-            Ok((journal, proofs)) => {
-                let mut state = uploads.state();
-                state.journal = Some(journal);
-                for (token, blob) in proofs {
-                    state.proofs.insert((token, blob));
-                    state.quota(token).count(blob, &uploads);
-                }
-            }
-            Err(JournalError::Io { error, .. }) if error.kind() == ErrorKind::NotFound => {}
-            Err(error) => {
-                tracing::warn!(%error, "the holders of tokens must upload their files again")
-            }
+        if let Err(error) = uploads.load() {
+            tracing::warn!(%error, "the holders of tokens must upload their files again");
         }
         uploads
+    }
+
+    fn load(&self) -> Result<(), StoreError> {
+        let mut state = self.state();
+        for entry in self.store.scan(Table::Uploads, &[]) {
+            let (token, blob): Proof =
+                serde_json::from_slice(&entry?.1).map_err(StoreError::Undecodable)?;
+            state.proofs.insert((token, blob));
+            state.quota(token).count(blob, self);
+        }
+        Ok(())
     }
 
     /// Returns those of `blobs` that the client must upload, and protects the others like uploads.
@@ -323,63 +316,50 @@ impl Uploads {
         store_bytes / DEFAULT_SHARES
     }
 
-    /// Adds a proof to the journal. Blocks.
-    fn record(&self, proof: Proof) -> Result<(), JournalError> {
+    /// Stores a proof. Blocks.
+    ///
+    /// The write is not synced: after a power loss, a client only has to upload its files again.
+    fn record(&self, proof: Proof) -> Result<(), StoreError> {
         let mut state = self.state();
         if !state.proofs.insert(proof) {
             return Ok(());
         }
-        let has_doubled = state.proofs.len() > COMPACTED_RECORDS_MIN.max(2 * state.compacted);
-        match &mut state.journal {
-            Some(journal) if !has_doubled => journal.append(&[proof]),
-            _ => self.compact(&mut state),
+
+        let mut batch = Batch::default();
+        batch.put_json(Table::Uploads, &row_key(&proof), &proof)?;
+        if state.proofs.len() > COMPACTED_PROOFS_MIN.max(2 * state.compacted) {
+            self.compact(&mut state, &mut batch);
         }
+        self.store.write(batch)
     }
 
-    /// Forgets evicted blobs and revoked tokens, and writes a new journal. The store's size thus
-    /// bounds the proofs.
-    fn compact(&self, state: &mut State) -> Result<(), JournalError> {
-        let State {
-            proofs,
-            journal,
-            compacted,
-            quotas,
-        } = state;
-
+    /// Forgets evicted blobs and revoked tokens, and adds the deletion of their proofs to `batch`.
+    /// The blob store's size thus bounds the proofs.
+    fn compact(&self, state: &mut State, batch: &mut Batch) {
         let is_valid = |token: &TokenId| *token == LOGINS || self.tokens.row(*token).is_some();
-        for quota in quotas.values_mut() {
+        for quota in state.quotas.values_mut() {
             quota.refresh(self);
         }
-        quotas.retain(|token, quota| is_valid(token) || !quota.is_unused());
-        proofs.retain(|(token, blob)| {
-            is_valid(token) && self.blobs.retention(blob) != Retention::Absent
+        state
+            .quotas
+            .retain(|token, quota| is_valid(token) || !quota.is_unused());
+
+        let stale = state.proofs.extract_if(.., |(token, blob)| {
+            !is_valid(token) || self.blobs.retention(blob) == Retention::Absent
         });
-        *compacted = proofs.len();
-
-        *journal = None;
-        let path = self.path();
-        if let Err(error) = std::fs::remove_file(&path)
-            && error.kind() != ErrorKind::NotFound
-        {
-            return Err(JournalError::Io {
-                action: "delete",
-                path,
-                error,
-            });
+        for proof in stale {
+            batch.delete(Table::Uploads, &row_key(&proof));
         }
-
-        let records: Vec<Proof> = proofs.iter().copied().collect();
-        *journal = Some(Journal::create(path, FORMAT, &records)?);
-        Ok(())
-    }
-
-    fn path(&self) -> PathBuf {
-        self.tokens.folder().join(FILE)
+        state.compacted = state.proofs.len();
     }
 
     fn state(&self) -> MutexGuard<'_, State> {
         self.state.lock()
     }
+}
+
+fn row_key((token, blob): &Proof) -> Vec<u8> {
+    [token.0, blob.hash.0].concat()
 }
 
 /// Returns the token under which the uploads of a caller without the owner's rights are recorded.
@@ -433,7 +413,7 @@ impl From<UploadError> for Failure {
             | UploadError::Quota(_)
             | UploadError::LoginQuota(_)
             | UploadError::CallQuota(_) => Self::declined(error.to_string()),
-            UploadError::Journal(_) => Self::internal(error.to_string()),
+            UploadError::Store(_) => Self::internal(error.to_string()),
         }
     }
 }
@@ -445,7 +425,7 @@ impl From<UploadError> for TaskError {
             | UploadError::Quota(_)
             | UploadError::LoginQuota(_)
             | UploadError::CallQuota(_) => Self::Conflict(error.to_string()),
-            UploadError::Blob(_) | UploadError::Journal(_) => Self::Unavailable(error.to_string()),
+            UploadError::Blob(_) | UploadError::Store(_) => Self::Unavailable(error.to_string()),
         }
     }
 }
