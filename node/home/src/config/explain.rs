@@ -4,7 +4,8 @@
 use std::fmt::Write as _;
 
 use super::error::{ConfigError, Origin};
-use super::schema::{self, KEYS, SECTIONS, Value};
+use super::schema::{self, Value};
+use super::settings::SECTIONS;
 
 /// Returns a valid configuration file that documents every key with its meaning, range, unit and
 /// default.
@@ -15,9 +16,9 @@ pub fn explain() -> String {
          comma-separated). A flag overrides both.\n",
     );
 
-    for (section, about) in SECTIONS {
-        let _ = write!(text, "\n# {about}\n[{section}]\n");
-        for key in KEYS.iter().filter(|key| key.split().0 == section) {
+    for section in SECTIONS {
+        let _ = write!(text, "\n# {}\n[{}]\n", section.doc, section.name);
+        for key in section.keys {
             let unit = if key.unit.is_empty() {
                 String::new()
             } else {

@@ -8,8 +8,8 @@ use std::path::{Path, PathBuf};
 
 use super::datadir::GENESIS_FILE;
 use super::error::{ConfigError, Origin};
-use super::schema::{self, KEYS, SECTIONS, Value};
-use super::settings::{Config, NodeSettings};
+use super::schema::{self, Value};
+use super::settings::{Config, NodeSettings, SECTIONS, keys};
 
 /// Maximum size of a configuration file, in bytes.
 const MAX_FILE_BYTES: u64 = 1 << 20;
@@ -155,7 +155,7 @@ impl Layers {
     /// against this.
     pub fn finish(self) -> Result<Config, ConfigError> {
         let mut table = toml::Table::new();
-        for key in KEYS {
+        for key in keys() {
             let value = match self.values.get(key.name) {
                 Some((value, _)) => value.to_toml(),
                 None => default_of(key.default)?,
@@ -255,19 +255,18 @@ pub(super) fn default_of(text: &str) -> Result<toml::Value, ConfigError> {
 }
 
 fn is_section(name: &str) -> bool {
-    SECTIONS.iter().any(|(section, _)| *section == name)
+    SECTIONS.iter().any(|section| section.name == name)
 }
 
 fn unknown_section(origin: &Origin, name: &str) -> ConfigError {
     // First check for a key written outside its section, which is the likeliest mistake. Then check
     // for a misspelt section name.
-    let whole = KEYS
-        .iter()
+    let whole = keys()
         .map(|key| key.name)
         .find(|key| key.split_once('.').is_some_and(|(_, short)| short == name));
     let nearest = whole
         .map(str::to_owned)
-        .or_else(|| super::nearest(name, SECTIONS.iter().map(|(section, _)| *section)));
+        .or_else(|| super::nearest(name, SECTIONS.iter().map(|section| section.name)));
     ConfigError::UnknownKey {
         origin: origin.clone(),
         key: name.to_owned(),

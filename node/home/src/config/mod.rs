@@ -5,9 +5,8 @@
 //! value is validated when it is added, so a [`ConfigError`] names the file, variable or flag that
 //! caused it.
 //!
-//! A single table in `schema/keys.rs` defines each key's name, type, range, default and
-//! description. Validation, spelling suggestions and the output of [`explain()`] are all derived
-//! from it.
+//! Each key is one field in `settings.rs`, with its type, range, default and description.
+//! Validation, spelling suggestions and the output of [`explain()`] are all derived from it.
 //!
 //! The module also provides:
 //! - [`datadir`]: the layout and lock of a node's data directory.
@@ -17,6 +16,7 @@
 
 mod addresses;
 pub mod datadir;
+mod declaration;
 mod edit;
 mod error;
 mod explain;

@@ -1,15 +1,13 @@
-//! The configuration schema: the types of keys, and validation of their values.
-
-mod keys;
+//! The configuration schema: validation of the values of keys.
 
 use mesh30k_ledger::checkpoint::Checkpoint;
 use mesh30k_ledger::types::{AccountId, MemberName, Region, Zone};
 
-pub(super) use self::keys::{KEYS, SECTIONS};
 use super::addresses::{check_address, check_host, check_loopback, check_origin};
+use super::declaration::{Key, Kind};
 use super::error::{ConfigError, Origin};
 use super::invalid_text::InvalidText;
-use super::settings::{ClassShares, NativeSettings};
+use super::settings::{ClassShares, NativeSettings, keys};
 
 /// Maximum length of a string value, in bytes.
 const MAX_TEXT_BYTES: usize = 4_096;
@@ -26,45 +24,6 @@ pub enum Value {
     Text(String),
     /// A list of strings.
     List(Vec<String>),
-}
-
-/// The type and constraints of a key.
-#[derive(Debug, Clone, Copy)]
-pub(super) enum Kind {
-    Bool,
-    /// An integer with inclusive bounds.
-    Integer(i64, i64),
-    /// Any string. Empty means "not set".
-    Text,
-    Choice(&'static [&'static str]),
-    /// A country code of two capital letters.
-    Region,
-    /// `127.0.0.1:PORT` or `[::1]:PORT`.
-    Loopback,
-    /// An IP address with a port. Empty means "not set".
-    Socket,
-    /// A list of libp2p multiaddresses.
-    Addresses,
-    /// A list of host names without ports.
-    Hosts,
-    /// A list of web origins.
-    Origins,
-    /// Relative shares of the agent classes.
-    Shares,
-    /// A path or an HTTP(S) URL. Empty means "not set".
-    Source,
-    /// An HTTP(S) URL without a query or a fragment. Empty means "not set".
-    Url,
-    /// A grid zone. Empty means "not set".
-    Zone,
-    /// A list of grid zones.
-    Zones,
-    /// A trusted checkpoint in the network file's format. Empty means "not set".
-    Checkpoint,
-    /// A list of `all`, member names and accounts.
-    Requesters,
-    /// A list of absolute paths.
-    Paths,
 }
 
 impl Kind {
@@ -86,25 +45,13 @@ fn is_requester(text: &str) -> bool {
         && (text.parse::<MemberName>().is_ok() || text.parse::<AccountId>().is_ok())
 }
 
-#[derive(Debug)]
-pub(super) struct Key {
-    /// Full name, as `section.key`.
-    pub(super) name: &'static str,
-    pub(super) kind: Kind,
-    /// Default value, in TOML syntax.
-    pub(super) default: &'static str,
-    /// Unit of a numeric value, or empty.
-    pub(super) unit: &'static str,
-    pub(super) doc: &'static str,
-}
-
 pub(super) fn find(name: &str) -> Option<&'static Key> {
-    KEYS.iter().find(|key| key.name == name)
+    keys().find(|key| key.name == name)
 }
 
 /// Builds the error for an unknown key, with a spelling suggestion.
 pub(super) fn unknown(origin: &Origin, name: &str) -> ConfigError {
-    let nearest = super::nearest(name, KEYS.iter().map(|key| key.name));
+    let nearest = super::nearest(name, keys().map(|key| key.name));
     ConfigError::UnknownKey {
         origin: origin.clone(),
         key: name.to_owned(),

@@ -1,4 +1,10 @@
-//! Typed configuration, with one struct per section.
+//! All settings, with one struct per section.
+//!
+//! Users read the comment of each section and field, in the output of [`super::explain()`].
+#![allow(
+    clippy::doc_markdown,
+    reason = "the comments are printed as plain text"
+)]
 
 use std::fmt;
 use std::net::SocketAddr;
@@ -12,6 +18,8 @@ use mesh30k_ledger::types::{AccountId, AgentClass, MemberName, TimeMs, Zone};
 use mesh30k_runtime::disk::DiskLimits;
 use mesh30k_runtime::telemetry::LogSettings;
 use serde::{Deserialize, Serialize};
+
+use super::declaration::{Key, Kind, Section, section};
 
 /// A node's complete configuration, built by [`super::Layers::finish`]. Unset keys have their
 /// default values.
@@ -45,34 +53,95 @@ pub struct Config {
     pub log: LogSettings,
 }
 
-/// The `blobs` section: storage for files.
-#[derive(Debug, Clone, PartialEq, Eq, Deserialize, Serialize)]
-#[serde(deny_unknown_fields)]
-pub struct BlobSettings {
-    /// Disk space for all blobs, in MiB.
-    pub quota_mib: u64,
-    /// Part of the quota that other nodes may use for replicas, in MiB.
-    pub replica_mib: u64,
-    /// Interval between checks of pins and their replicas, in seconds.
-    pub repair_s: u64,
+/// All sections, in the order of the reference.
+pub(super) const SECTIONS: &[Section] = &[
+    NetworkSettings::SECTION,
+    NodeSettings::SECTION,
+    P2pSettings::SECTION,
+    ApiSettings::SECTION,
+    AgentSettings::SECTION,
+    TaskSettings::SECTION,
+    ResourceSettings::SECTION,
+    NativeSettings::SECTION,
+    BlobSettings::SECTION,
+    CarbonSettings::SECTION,
+    LedgerSettings::SECTION,
+    HarnessSettings::SECTION,
+    LOG_SECTION,
+];
+
+/// The keys of [`LogSettings`], which belongs to a crate below this one.
+const LOG_SECTION: Section = Section {
+    name: "log",
+    doc: "Logging.",
+    keys: &[
+        Key {
+            name: "log.level",
+            kind: Kind::Choice(&["error", "warn", "info", "debug", "trace"]),
+            default: r#""info""#,
+            unit: "",
+            doc: "Minimum log level; RUST_LOG overrides it.",
+        },
+        Key {
+            name: "log.format",
+            kind: Kind::Choice(&["auto", "human", "json"]),
+            default: r#""auto""#,
+            unit: "",
+            doc: "Log format; auto is human-readable on a terminal or beside the text of `join`, \
+                  and else JSON.",
+        },
+    ],
+};
+
+/// Returns all keys, grouped by section.
+pub(super) fn keys() -> impl Iterator<Item = &'static Key> {
+    SECTIONS.iter().flat_map(|section| section.keys)
 }
 
-/// The `network` section: the network to join.
-#[derive(Debug, Clone, PartialEq, Eq, Deserialize, Serialize)]
-#[serde(deny_unknown_fields)]
-pub struct NetworkSettings {
-    /// Path of the genesis file.
-    pub genesis: PathBuf,
-    /// Multiaddresses of the bootstrap nodes.
-    pub bootstrap: Vec<String>,
-    /// The trusted checkpoint as text, or empty.
-    checkpoint: String,
-    /// Time at which the network shuts down, in Unix milliseconds, or 0 for never.
-    ends_ms: u64,
-    /// The address of the public HTTP port as text, or empty.
-    publish: String,
-    /// The URL at which others reach that port, or empty.
-    pub public_url: String,
+section! {
+    /// Storage for files: programs, inputs, results and replicas.
+    #[section("blobs")]
+    pub struct BlobSettings {
+        /// Disk space for all blobs, including replicas. In a private mesh, those that are in use
+        /// may exceed it.
+        #[key(Kind::Integer(1, 1 << 30), default = "10240", unit = "MiB")]
+        pub quota_mib: u64,
+        /// Part of the quota that other nodes may use for replicas; 0 to store none.
+        #[key(Kind::Integer(0, 1 << 30), default = "0", unit = "MiB")]
+        pub replica_mib: u64,
+        /// Interval between checks of pins and their replicas.
+        #[key(Kind::Integer(1, 86_400), default = "60", unit = "s")]
+        pub repair_s: u64,
+    }
+}
+
+section! {
+    /// The network to join; usually set by `mesh30k join`.
+    #[section("network")]
+    pub struct NetworkSettings {
+        /// Path of the genesis file (JSON), relative to this file. If empty, genesis.json.
+        #[key(Kind::Text, default = r#""""#)]
+        pub genesis: PathBuf,
+        /// Multiaddresses of the bootstrap nodes, each ending in /p2p/PEER.
+        #[key(Kind::Addresses, default = "[]")]
+        pub bootstrap: Vec<String>,
+        /// Trusted checkpoint from the network file: a block that the chain must contain. Empty for
+        /// none.
+        #[key(Kind::Checkpoint, default = r#""""#)]
+        checkpoint: String,
+        /// Unix time at which the network shuts down, from the network file; 0 for never.
+        #[key(Kind::Integer(0, i64::MAX), default = "0", unit = "ms")]
+        ends_ms: u64,
+        /// Public address on which to serve the network file and a status page over HTTP. If empty,
+        /// only a validator of a test network serves them, on the port of p2p.listen plus 50.
+        #[key(Kind::Socket, default = r#""""#)]
+        publish: String,
+        /// URL of a reverse proxy for network.publish, which the founder of a test network puts in
+        /// the network file. If empty, the URL has the announced host and the port of
+        /// network.publish.
+        #[key(Kind::Url, default = r#""""#)]
+        pub public_url: String,
+    }
 }
 
 impl NetworkSettings {
@@ -93,20 +162,30 @@ impl NetworkSettings {
     }
 }
 
-/// The `node` section: storage and location.
-#[derive(Debug, Clone, PartialEq, Eq, Deserialize, Serialize)]
-#[serde(deny_unknown_fields)]
-pub struct NodeSettings {
-    /// The data directory.
-    pub data_dir: PathBuf,
-    /// Whether to accept key files that their group can access, such as mounted secrets.
-    pub group_readable_keys: bool,
-    /// Country code (ISO 3166 alpha-2).
-    pub region: String,
-    /// Free disk space below which the node becomes read-only, in MiB.
-    pub disk_read_only_mib: u64,
-    /// Free disk space at which writing resumes, in MiB.
-    pub disk_resume_mib: u64,
+section! {
+    /// Storage and location of this node.
+    #[section("node")]
+    pub struct NodeSettings {
+        /// Data directory, relative to this file; never share it with another node. If empty, this
+        /// file's directory.
+        #[key(Kind::Text, default = r#""""#)]
+        pub data_dir: PathBuf,
+        /// Accept key files that their group can access.
+        #[key(Kind::Bool, default = "false")]
+        pub group_readable_keys: bool,
+        /// Country of this machine (ISO 3166 alpha-2), used for the carbon intensity of its
+        /// electricity. ZZ means unknown.
+        #[key(Kind::Region, default = r#""ZZ""#)]
+        pub region: String,
+        /// Free disk space below which the node becomes read-only: it accepts no transactions and
+        /// stops voting.
+        #[key(Kind::Integer(1, 1_048_576), default = "256", unit = "MiB")]
+        pub disk_read_only_mib: u64,
+        /// Free disk space at which a read-only node resumes writing. Must exceed
+        /// node.disk_read_only_mib.
+        #[key(Kind::Integer(2, 1_048_576), default = "384", unit = "MiB")]
+        pub disk_resume_mib: u64,
+    }
 }
 
 impl NodeSettings {
@@ -119,104 +198,159 @@ impl NodeSettings {
     }
 }
 
-/// The `p2p` section: peer-to-peer networking.
-#[derive(Debug, Clone, PartialEq, Eq, Deserialize, Serialize)]
-#[serde(deny_unknown_fields)]
-pub struct P2pSettings {
-    /// Multiaddresses to listen on.
-    pub listen: Vec<String>,
-    /// Public multiaddresses to advertise.
-    pub announce: Vec<String>,
-    /// Whether to ask the router to forward a port.
-    pub port_mapping: bool,
-    /// Whether members of a private mesh find each other on the LAN.
-    pub lan_discovery: bool,
-    /// Whether to volunteer as a hub.
-    pub hub: bool,
-    /// Whether to relay connections for nodes behind NAT.
-    pub relay: bool,
-    /// Maximum number of connected peers.
-    pub max_peers: u32,
-    /// Maximum number of concurrent outbound connection attempts.
-    pub max_pending_dials: u32,
+section! {
+    /// Peer-to-peer networking.
+    #[section("p2p")]
+    pub struct P2pSettings {
+        /// Multiaddresses to listen on; tcp/0 picks a free port.
+        #[key(Kind::Addresses, default = r#"["/ip4/0.0.0.0/tcp/7430", "/ip6/::/tcp/7430"]"#)]
+        pub listen: Vec<String>,
+        /// Public multiaddresses to advertise, if peers reach this node through a DNS name or a
+        /// different port.
+        #[key(Kind::Addresses, default = "[]")]
+        pub announce: Vec<String>,
+        /// Ask the router to forward the port if the node is not reachable from outside.
+        #[key(Kind::Bool, default = "true")]
+        pub port_mapping: bool,
+        /// In a private mesh, find other members on the LAN with mDNS.
+        #[key(Kind::Bool, default = "true")]
+        pub lan_discovery: bool,
+        /// Volunteer as a hub, which serves a sector's nodes on a public network. Needs a public
+        /// address.
+        #[key(Kind::Bool, default = "false")]
+        pub hub: bool,
+        /// Relay connections between nodes behind NAT; intended for bootstrap nodes. Hubs and
+        /// members of a private mesh always relay.
+        #[key(Kind::Bool, default = "false")]
+        pub relay: bool,
+        /// Maximum number of connected peers. Validators, hubs, and the nodes that this node serves
+        /// do not count.
+        #[key(Kind::Integer(1, 1_000), default = "64", unit = "peers")]
+        pub max_peers: u32,
+        /// Maximum number of concurrent outbound connection attempts.
+        #[key(Kind::Integer(1, 1_000), default = "16", unit = "dials")]
+        pub max_pending_dials: u32,
+    }
 }
 
-/// The `api` section: the HTTP API.
-#[derive(Debug, Clone, PartialEq, Eq, Deserialize, Serialize)]
-#[serde(deny_unknown_fields)]
-pub struct ApiSettings {
-    /// Loopback address and port.
-    pub listen: SocketAddr,
-    /// Host names under which a reverse proxy publishes the API.
-    pub allowed_hosts: Vec<String>,
-    /// Browser origins to allow in addition to those of `allowed_hosts`.
-    pub allowed_origins: Vec<String>,
+section! {
+    /// The HTTP API and metrics, served on loopback only.
+    #[section("api")]
+    pub struct ApiSettings {
+        /// Address of the HTTP API. Must be a loopback address; port 0 picks a free port.
+        #[key(Kind::Loopback, default = r#""127.0.0.1:7400""#)]
+        pub listen: SocketAddr,
+        /// Host names under which a reverse proxy publishes the API. If set, even local reads need
+        /// a token.
+        #[key(Kind::Hosts, default = "[]")]
+        pub allowed_hosts: Vec<String>,
+        /// Origins of pages that may call models (CORS), or of a reverse proxy. If set, even local
+        /// reads need a token.
+        #[key(Kind::Origins, default = "[]")]
+        pub allowed_origins: Vec<String>,
+    }
 }
 
-/// The `agents` section: agents hosted by this node.
-#[derive(Debug, Clone, PartialEq, Eq, Deserialize, Serialize)]
-#[serde(deny_unknown_fields)]
-pub struct AgentSettings {
-    pub count: u32,
-    pub classes: ClassShares,
-    /// Random seed for simulated agents.
-    pub seed: u64,
-    /// Whether agents are simulated with replayed delays.
-    pub replay: bool,
+section! {
+    /// Agents hosted by this node. They are WebAssembly workers unless agents.replay is set.
+    #[section("agents")]
+    pub struct AgentSettings {
+        /// Number of agents to host.
+        #[key(Kind::Integer(0, 3_000), default = "2", unit = "agents")]
+        pub count: u32,
+        /// Relative shares of the agent classes: A edge, B serverless, C persistent, D GPU, E
+        /// local, F human.
+        #[key(Kind::Shares, default = r#""A=10,B=8,C=5,D=2,E=3,F=2""#)]
+        pub classes: ClassShares,
+        /// Random seed for simulated delays, clock offsets and processing times; the same seed
+        /// gives the same agents.
+        #[key(Kind::Integer(0, i64::MAX), default = "1")]
+        pub seed: u64,
+        /// Simulate agents with replayed delays, using agents.classes and agents.seed; for local
+        /// testnets.
+        #[key(Kind::Bool, default = "false")]
+        pub replay: bool,
+    }
 }
 
-/// The `tasks` section: resource limits for tasks.
-#[derive(Debug, Clone, PartialEq, Eq, Deserialize, Serialize)]
-#[serde(deny_unknown_fields)]
-pub struct TaskSettings {
-    /// Whether to run other users' tasks.
-    pub enabled: bool,
-    /// Maximum number of this node's own concurrent jobs. 0 means one per core.
-    pub parallel: usize,
-    /// Largest output limit of another node's job, in MiB.
-    pub output_mib: u64,
-    /// Wall-clock time limit of a job, in milliseconds.
-    pub wall_ms: u64,
-    /// Price of this node's fuel when idle, in percent of the ledger's reference price.
-    pub price_percent: u64,
+section! {
+    /// Resource limits for tasks.
+    #[section("tasks")]
+    pub struct TaskSettings {
+        /// Run other users' tasks in the sandbox.
+        #[key(Kind::Bool, default = "true")]
+        pub enabled: bool,
+        /// This node's own jobs at once; 0 for one per core.
+        #[key(Kind::Integer(0, 1_024), default = "0", unit = "jobs")]
+        pub parallel: usize,
+        /// Largest output limit of another node's job.
+        #[key(Kind::Integer(1, 4_096), default = "1024", unit = "MiB")]
+        pub output_mib: u64,
+        /// Wall-clock time limit of a job.
+        #[key(Kind::Integer(10, 86_400_000), default = "3600000", unit = "ms")]
+        pub wall_ms: u64,
+        /// Price of this node's fuel, relative to the ledger's task_unit_price. It rises to twice
+        /// this under load.
+        #[key(Kind::Integer(0, 400), default = "100", unit = "%")]
+        pub price_percent: u64,
+    }
 }
 
-/// The `resources` section: the share of this machine that other nodes' jobs may use.
-#[derive(Debug, Clone, PartialEq, Eq, Deserialize, Serialize)]
-#[serde(deny_unknown_fields)]
-pub struct ResourceSettings {
-    /// Maximum number of concurrent jobs. 0 means one per core.
-    pub cores: u32,
-    /// Memory of all jobs together, in MiB. 0 means half of the machine's memory.
-    pub memory_mib: u64,
-    /// Whether to offer only the cores that other programs leave idle.
-    pub back_off_when_busy: bool,
-    /// Whether to refuse new jobs while the CPU is hot.
-    pub back_off_when_hot: bool,
-    /// Whether to refuse new jobs while the machine runs on battery.
-    pub back_off_on_battery: bool,
-    /// The CPU temperature that counts as hot, in degrees Celsius.
-    pub temperature_c: u32,
+section! {
+    /// How much of this machine other nodes' jobs may use. The owner's own tasks are not
+    /// restricted.
+    #[section("resources")]
+    pub struct ResourceSettings {
+        /// Cores for other nodes' jobs; 0 for all.
+        #[key(Kind::Integer(0, 1_024), default = "0", unit = "cores")]
+        pub cores: u32,
+        /// Memory for other nodes' jobs and for loaded models; 0 for half of the machine's memory,
+        /// but at least 1024.
+        #[key(Kind::Integer(0, 1 << 30), default = "0", unit = "MiB")]
+        pub memory_mib: u64,
+        /// Offer only the cores that other programs leave idle.
+        #[key(Kind::Bool, default = "true")]
+        pub back_off_when_busy: bool,
+        /// Accept no new jobs while the CPU is hot.
+        #[key(Kind::Bool, default = "true")]
+        pub back_off_when_hot: bool,
+        /// Accept no new jobs while running on battery.
+        #[key(Kind::Bool, default = "true")]
+        pub back_off_on_battery: bool,
+        /// CPU temperature that counts as hot.
+        #[key(Kind::Integer(40, 120), default = "90", unit = "°C")]
+        pub temperature_c: u32,
+    }
 }
 
-/// The `native` section: who may run ordinary programs on this machine, and what those may use.
-#[derive(Debug, Clone, PartialEq, Eq, Deserialize, Serialize)]
-#[serde(deny_unknown_fields)]
-pub struct NativeSettings {
-    /// Who may run native jobs besides this node: [`Self::ALL`], member names or accounts.
-    pub allow: Vec<String>,
-    /// Whether a job that asks for the network gets it.
-    pub network: bool,
-    /// Whether to run jobs even if this machine cannot confine them.
-    pub unconfined: bool,
-    /// Disk space for the working directory of one part, in MiB. 0 means what the disk allows.
-    pub scratch_mib: u64,
-    /// Disk space for all cached environments, in MiB.
-    pub environments_mib: u64,
-    /// Disk space for the writable caches of all jobs, in MiB.
-    pub caches_mib: u64,
-    /// Absolute paths of further directories that jobs may read.
-    pub paths: Vec<String>,
+section! {
+    /// Native jobs: ordinary programs that run on this machine, confined by the operating system.
+    #[section("native")]
+    pub struct NativeSettings {
+        /// Who may run native jobs here besides this node. On a public network, only accounts
+        /// count.
+        #[key(Kind::Requesters, default = "[]")]
+        pub allow: Vec<String>,
+        /// Give network access to jobs that ask for it.
+        #[key(Kind::Bool, default = "false")]
+        pub network: bool,
+        /// Run jobs even if this machine cannot confine them. They can then read your files and the
+        /// node's keys.
+        #[key(Kind::Bool, default = "false")]
+        pub unconfined: bool,
+        /// Disk space for the working directory of one part; 0 for what the disk allows.
+        #[key(Kind::Integer(0, 1 << 30), default = "0", unit = "MiB")]
+        pub scratch_mib: u64,
+        /// Disk space for cached environments.
+        #[key(Kind::Integer(1, 1 << 30), default = "20480", unit = "MiB")]
+        pub environments_mib: u64,
+        /// Disk space for the caches of all jobs.
+        #[key(Kind::Integer(1, 1 << 30), default = "102400", unit = "MiB")]
+        pub caches_mib: u64,
+        /// Directories that jobs may read besides the system's.
+        #[key(Kind::Paths, default = "[]")]
+        pub paths: Vec<String>,
+    }
 }
 
 impl NativeSettings {
@@ -238,54 +372,85 @@ impl NativeSettings {
     }
 }
 
-/// The `carbon` section: the carbon intensity feeds and the disaster feed. It never holds the API
-/// key.
-#[derive(Debug, Clone, PartialEq, Eq, Deserialize, Serialize)]
-#[serde(deny_unknown_fields)]
-pub struct CarbonSettings {
-    /// This machine's grid zone, or empty.
-    pub zone: String,
-    /// Path of the file with the API key, or empty.
-    pub key_file: String,
-    /// Path or URL of the intensity data. Empty for the Electricity Maps API.
-    pub source: String,
-    /// Path or URL of the forecast for this machine's zone, or empty.
-    pub forecast_source: String,
-    /// Path of the root certificates to trust. Empty for the built-in ones.
-    pub ca_file: String,
-    /// Polling interval, in seconds.
-    pub refresh_s: u64,
-    /// Maximum age of a feed's data, in seconds.
-    pub fresh_s: u64,
-    /// Whether to send reports and signals if the node's account is an oracle.
-    pub report: bool,
-    /// Further zones to read and report.
-    pub report_zones: Vec<Zone>,
-    /// Whether to poll `disaster_source`.
-    pub watch_disasters: bool,
-    /// Path or URL of the disaster feed.
-    pub disaster_source: String,
+section! {
+    /// Live carbon intensity and disaster feeds. Without a working feed, the ledger's value is
+    /// used.
+    #[section("carbon")]
+    pub struct CarbonSettings {
+        /// This machine's grid. If empty, node.region is used when carbon.key_file or carbon.source
+        /// is set.
+        #[key(Kind::Zone, default = r#""""#)]
+        pub zone: String,
+        /// File with the Electricity Maps API key. If empty, the variable
+        /// MESH30K_ELECTRICITY_MAPS_KEY is used.
+        #[key(Kind::Text, default = r#""""#)]
+        pub key_file: String,
+        /// Intensity data in the Electricity Maps format; {zone} stands for the zone. If empty,
+        /// their API.
+        #[key(Kind::Source, default = r#""""#)]
+        pub source: String,
+        /// A forecast in the Electricity Maps format; {zone} stands for the zone. If empty, the
+        /// node makes its own.
+        #[key(Kind::Source, default = r#""""#)]
+        pub forecast_source: String,
+        /// PEM file with root certificates that replace the built-in ones.
+        #[key(Kind::Text, default = r#""""#)]
+        pub ca_file: String,
+        /// Polling interval of each feed.
+        #[key(Kind::Integer(1, 3_600), default = "300", unit = "s")]
+        pub refresh_s: u64,
+        /// Age at which a feed's data is no longer used.
+        #[key(Kind::Integer(60, 86_400), default = "7200", unit = "s")]
+        pub fresh_s: u64,
+        /// Send reports and signals if the node's account is an oracle.
+        #[key(Kind::Bool, default = "true")]
+        pub report: bool,
+        /// Further zones that an oracle reads and reports.
+        #[key(Kind::Zones, default = "[]")]
+        pub report_zones: Vec<Zone>,
+        /// As an oracle, signal severe disasters as emergencies.
+        #[key(Kind::Bool, default = "false")]
+        pub watch_disasters: bool,
+        /// Disaster alerts in the GeoJSON format of GDACS.
+        #[key(
+            Kind::Source,
+            default = r#""https://www.gdacs.org/gdacsapi/api/events/geteventlist/SEARCH?eventlist=EQ;TC;FL;VO;WF&alertlevel=Orange;Red""#
+        )]
+        pub disaster_source: String,
+    }
 }
 
-/// The `ledger` section: the database and syncing.
-#[derive(Debug, Clone, PartialEq, Eq, Deserialize, Serialize)]
-#[serde(deny_unknown_fields)]
-pub struct LedgerSettings {
-    /// Size of the database block cache, in MiB.
-    pub block_cache_mib: usize,
-    /// Size of the write buffer per table, in MiB.
-    pub memtable_mib: usize,
-    /// Number of blocks that the node must be behind before it syncs from a snapshot instead of
-    /// fetching blocks.
-    pub snapshot_after_blocks: u64,
-    /// Whether to download and keep every block.
-    pub archive: bool,
-    /// Age at which a block is pruned, in seconds of block time.
-    pub retention_s: u64,
-    /// Size of the stored blocks above which the oldest are pruned, in MiB.
-    pub retention_mib: u64,
-    /// Highest protocol version to support, for rehearsing upgrades. 0 means no limit.
-    pub protocol_version_max: u64,
+section! {
+    /// The ledger's database. Validators are set by the genesis and by governance, not here.
+    #[section("ledger")]
+    pub struct LedgerSettings {
+        /// Size of the database block cache, shared by the whole process. The ledger's record cache
+        /// uses an additional half of this.
+        #[key(Kind::Integer(1, 4_096), default = "8", unit = "MiB")]
+        pub block_cache_mib: usize,
+        /// Size of the write buffer for each table.
+        #[key(Kind::Integer(1, 256), default = "4", unit = "MiB")]
+        pub memtable_mib: usize,
+        /// A node that is this many blocks behind syncs from a certified snapshot and skips the
+        /// history. This node replaces the snapshot that it serves after a quarter of this many
+        /// blocks. Downloads in progress can postpone that by up to ten minutes.
+        #[key(Kind::Integer(4, 1_000_000), default = "256")]
+        pub snapshot_after_blocks: u64,
+        /// Download and keep every block: never prune or sync from a snapshot. A private member
+        /// only stops pruning.
+        #[key(Kind::Bool, default = "false")]
+        pub archive: bool,
+        /// Age at which blocks are pruned. The node keeps the receipts of its own history.
+        #[key(Kind::Integer(1, 315_360_000), default = "604800", unit = "s")]
+        pub retention_s: u64,
+        /// Size of the stored blocks and their indexes, before compression, above which younger
+        /// blocks are pruned too.
+        #[key(Kind::Integer(1, 100_000_000), default = "4096", unit = "MiB")]
+        pub retention_mib: u64,
+        /// Highest protocol version to support, for rehearsing an upgrade; 0 for no limit.
+        #[key(Kind::Integer(0, 65_535), default = "0")]
+        pub protocol_version_max: u64,
+    }
 }
 
 impl LedgerSettings {
@@ -320,14 +485,19 @@ impl LedgerSettings {
     }
 }
 
-/// The `harness` section: support for local tests.
-#[derive(Debug, Clone, PartialEq, Eq, Deserialize, Serialize)]
-#[serde(deny_unknown_fields)]
-pub struct HarnessSettings {
-    /// Whether to expose agents' ground-truth release times to a local test harness.
-    pub enabled: bool,
-    /// Emulated round-trip times of the connections that this node dials.
-    pub link_delays: String,
+section! {
+    /// Test harness support, for local tests only.
+    #[section("harness")]
+    pub struct HarnessSettings {
+        /// Expose the true times at which agents release their results to a local test harness. The
+        /// node itself must never use these times.
+        #[key(Kind::Bool, default = "false")]
+        pub enabled: bool,
+        /// Round-trip time to add to the connections that this node dials, in milliseconds: 140-160
+        /// for all of them, or 7431=93-99,7432=228-234 by remote port. Empty for none.
+        #[key(Kind::Text, default = r#""""#)]
+        pub link_delays: String,
+    }
 }
 
 /// Relative shares of the agent classes A to F.

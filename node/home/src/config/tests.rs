@@ -44,7 +44,7 @@ fn defaults_are_consistent() {
 fn explained_file_parses_to_defaults() {
     let text = explain();
     assert_eq!(from(&text).unwrap(), from("").unwrap());
-    for key in schema::KEYS {
+    for key in settings::keys() {
         assert!(
             text.contains(&format!("\n{} = {}\n", key.split().1, key.default)),
             "{}",
@@ -60,7 +60,7 @@ fn explained_file_parses_to_defaults() {
 
 #[test]
 fn every_default_is_valid() {
-    for key in schema::KEYS {
+    for key in settings::keys() {
         let value = layers::default_of(key.default).unwrap();
         key.take_toml(&Origin::Default, &value).unwrap();
     }
