@@ -536,8 +536,17 @@ impl Supervisor<'_> {
     }
 
     fn send_snapshot_news(&mut self) -> io::Result<()> {
-        let news = self.checkpointer.as_mut().and_then(Checkpointer::take_news);
-        news.map_or(Ok(()), |news| self.channel.send(&Reply::Snapshots(news)))
+        let Some(checkpointer) = &mut self.checkpointer else {
+            return Ok(());
+        };
+        if let Some(news) = checkpointer.take_news() {
+            self.channel.send(&Reply::Snapshots(news))?;
+        }
+        if let Some(notice) = checkpointer.take_notice() {
+            let [_, stderr] = &mut *self.logs;
+            stderr.append(format!("mesh30k: warning: {notice}\n").as_bytes())?;
+        }
+        Ok(())
     }
 
     /// Kills the processes that have outlived the program for too long. Their files may be

@@ -14,5 +14,6 @@ mod lifecycle;
 mod limits;
 mod programs;
 mod reuse;
+mod snapshots;
 mod stops;
 mod working_dir;

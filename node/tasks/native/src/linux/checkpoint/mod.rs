@@ -12,6 +12,7 @@ mod declaration;
 mod observe;
 mod quiescence;
 mod restore;
+mod selection;
 
 use std::collections::BTreeMap;
 use std::io;
@@ -65,6 +66,8 @@ pub(super) struct Checkpointer<'a> {
     due_at: Duration,
     news: SnapshotNews,
     has_unsent_news: bool,
+    /// A warning that the stderr of an interactive job does not have yet.
+    notice: Option<String>,
 }
 
 /// The content of the checkpoint path between two saves.
@@ -83,8 +86,12 @@ impl<'a> Checkpointer<'a> {
         channel: &mut Channel,
         logs: &mut [Log; 2],
     ) -> Result<Self, Failure> {
+        let mut copier = Copier::new(launch, workspace, plan);
         let warning = match plan.resume {
-            Some(resume) => restore::restore(launch, resume.tree.hash, workspace, channel, logs)?,
+            Some(resume) => {
+                let tree = resume.tree.hash;
+                restore::restore(launch, tree, workspace, channel, logs, &mut copier)?
+            }
             None => None,
         };
 
@@ -118,7 +125,7 @@ impl<'a> Checkpointer<'a> {
             interval,
             is_interactive: launch.connectivity.is_interactive(),
             workspace,
-            copier: Copier::new(launch, workspace, plan),
+            copier,
             declarations,
             quiescence: Quiescence::new(Observation {
                 stamps: stamps.clone(),
@@ -130,6 +137,7 @@ impl<'a> Checkpointer<'a> {
             },
             due_at: interval,
             has_unsent_news: warning.is_some(),
+            notice: None,
             news: SnapshotNews {
                 latest: None,
                 warning,
@@ -309,6 +317,11 @@ impl<'a> Checkpointer<'a> {
         std::mem::take(&mut self.has_unsent_news).then(|| self.news.clone())
     }
 
+    /// Returns a new warning that a person must see while the job still runs.
+    pub(super) const fn take_notice(&mut self) -> Option<String> {
+        self.notice.take()
+    }
+
     fn snapshot(&mut self, job: Option<LiveJob>, save: Save, logs: &[Log; 2], now: Duration) {
         let check = || match self.path {
             Some(path) if observe::stamps(&self.workspace.open()?, path)? != save.stamps => {
@@ -354,7 +367,13 @@ impl<'a> Checkpointer<'a> {
     }
 
     fn warn(&mut self, warning: String) {
-        self.has_unsent_news |= self.news.warning.as_ref() != Some(&warning);
+        if self.news.warning.as_ref() == Some(&warning) {
+            return;
+        }
+        if self.is_interactive {
+            self.notice = Some(warning.clone());
+        }
+        self.has_unsent_news = true;
         self.news.warning = Some(warning);
     }
 }

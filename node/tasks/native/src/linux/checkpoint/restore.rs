@@ -14,6 +14,7 @@ use mesh30k_types::checkpoint::{
 use mesh30k_types::failure::Failure;
 use mesh30k_types::output::PathSample;
 
+use super::copier::Copier;
 use crate::linux::channel::Channel;
 use crate::linux::files::inputs::Sources;
 use crate::linux::files::log::Log;
@@ -30,6 +31,7 @@ pub(super) fn restore(
     workspace: &Workspace,
     channel: &mut Channel,
     logs: &mut [Log; 2],
+    copier: &mut Copier<'_>,
 ) -> Result<Option<String>, Failure> {
     let mut sources = Sources::new(channel);
     let listing = sources.listing(tree)?;
@@ -103,6 +105,17 @@ pub(super) fn restore(
                 Path::new(WORK).join(path).as_os_str(),
                 timespec(modified_ns),
             )?;
+        }
+    }
+
+    if launch.connectivity.is_interactive() {
+        let entries = listing.timed_entries();
+        for (name, entry) in entries.filter(|(name, _)| name.starts_with(FILES_PREFIX)) {
+            let blob: Option<&Path> = match entry.0.content() {
+                Some(content) => Some(sources.file(tree, content)?),
+                None => None,
+            };
+            copier.adopt(name, entry, blob);
         }
     }
 

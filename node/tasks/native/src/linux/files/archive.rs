@@ -24,7 +24,7 @@ use crate::protocol::{ARCHIVE_IN_MEMORY_BYTES_MAX, Archive, Launch};
 /// The part of the index that is reserved for the exit and the names of omitted files.
 const RESERVED_INDEX_BYTES: usize = 128 << 10;
 /// The holes of sparse files become zeros in the archive, up to this many.
-const HOLE_BYTES_MAX: u64 = 1 << 30;
+pub(crate) const HOLE_BYTES_MAX: u64 = 1 << 30;
 /// What the index stores for a file besides its name, at most.
 const ENTRY_BYTES: usize = 16;
 const SHOWN_NAME_CHARS_MAX: usize = 150;
@@ -118,7 +118,7 @@ fn write_contents(
     Ok(())
 }
 
-fn hole_bytes(file: &File, metadata: &Metadata) -> io::Result<u64> {
+pub(crate) fn hole_bytes(file: &File, metadata: &Metadata) -> io::Result<u64> {
     let missing_bytes = metadata.len() - disk::stored_bytes(metadata);
     // A file also has fewer blocks if the file system compresses it.
     let is_sparse =
@@ -143,7 +143,8 @@ impl Selection {
         let below_out = path
             .strip_prefix(OUT_DIR)
             .and_then(|rest| rest.strip_prefix('/'));
-        if path == OUT_DIR && self.outputs != Outputs::Project {
+        let is_readable = !matches!(change, Change::Unreadable(_));
+        if path == OUT_DIR && self.outputs != Outputs::Project && is_readable {
             self.fail(Exit::InvalidOutput(
                 "out/ is no longer a directory".to_owned(),
             ));
@@ -152,6 +153,7 @@ impl Selection {
 
         let returns_all = self.outputs != Outputs::OutDir;
         let added = match (change, if returns_all { Some(path) } else { below_out }) {
+            (Change::Unreadable(error), _) => return Err(error),
             (Change::Omitted(Omission::Deleted), _) => Err(Omission::Deleted),
             (Change::EmptyDirectory, _) if !returns_all => Ok(()),
             (_, None) => Err(Omission::OutsideOutDir),

@@ -35,6 +35,8 @@ pub(crate) enum Change {
     Link(PathBuf),
     EmptyDirectory,
     Omitted(Omission),
+    /// Whether this file or directory has changed is unknown.
+    Unreadable(io::Error),
 }
 
 type Report<'a> = dyn FnMut(&str, Change) -> io::Result<()> + 'a;
@@ -97,9 +99,13 @@ impl<'a> Search<'a> {
     ) -> io::Result<()> {
         let dir = match work.directory(parent.as_ref()) {
             Err(error) if error.is_not_found() => return Ok(()),
-            dir => dir?,
+            Err(error) => return report(parent, Change::Unreadable(error.into())),
+            Ok(dir) => dir,
         };
-        let mut names = dir.names()?.collect::<Result<Vec<_>, _>>()?;
+        let mut names = match dir.names().and_then(Iterator::collect::<Result<Vec<_>, _>>) {
+            Ok(names) => names,
+            Err(error) => return report(parent, Change::Unreadable(error.into())),
+        };
         if names.is_empty() && !self.workspace.has_input(parent) {
             report(parent, Change::EmptyDirectory)?;
         }
@@ -141,15 +147,14 @@ impl<'a> Search<'a> {
                 Ok(Entry::Directory(_)) => pending.push(path.to_owned()),
                 Ok(Entry::File(file)) if equals_input(&file, input.as_ref())? => {}
                 Ok(Entry::File(file)) => report(path, Change::File(file))?,
-                Err(ConfinedError::Symlink(_)) => {
-                    let target = dir.read_link(name.as_ref())?;
-                    if input != Some(Input::Symlink(target.clone())) {
-                        report(path, Change::Link(target))?;
-                    }
-                }
+                Err(ConfinedError::Symlink(_)) => match dir.read_link(name.as_ref()) {
+                    Ok(target) if input == Some(Input::Symlink(target.clone())) => {}
+                    Ok(target) => report(path, Change::Link(target))?,
+                    Err(error) => report(path, Change::Unreadable(error.into()))?,
+                },
                 Err(ConfinedError::Special(_)) => report(path, Change::Omitted(Omission::Special))?,
                 Err(error) if error.is_not_found() => {}
-                Err(error) => return Err(error.into()),
+                Err(error) => report(path, Change::Unreadable(error.into()))?,
             }
         }
         Ok(())
@@ -183,10 +188,12 @@ pub(crate) fn answer(
             Search::of_running(workspace, outputs, below.as_ref()).run(
                 &work,
                 &mut |path, change| {
-                    if let Change::File(file) = change
-                        && Path::new(path).starts_with(below)
-                    {
-                        list.add(path, file.metadata()?.len());
+                    match change {
+                        Change::File(file) if Path::new(path).starts_with(below) => {
+                            list.add(path, file.metadata()?.len());
+                        }
+                        Change::Unreadable(error) => return Err(error),
+                        _ => {}
                     }
                     Ok(())
                 },
@@ -198,10 +205,10 @@ pub(crate) fn answer(
             Search::of_running(workspace, outputs, path.as_ref()).run(
                 &work,
                 &mut |name, change| {
-                    if let Change::File(file) = change
-                        && name == path
-                    {
-                        found = Some(file);
+                    match change {
+                        Change::File(file) if name == path => found = Some(file),
+                        Change::Unreadable(error) => return Err(error),
+                        _ => {}
                     }
                     Ok(())
                 },
