@@ -184,7 +184,11 @@ pub fn main() -> std::process::ExitCode {
         .nth(1)
         .is_some_and(|word| word == mesh30k_native::HELPER_ARGUMENT)
     {
-        mesh30k_native::helper_main();
+        #[expect(unsafe_code, reason = "the helper takes over the process")]
+        // SAFETY: The process has just started, so it has no file and no other thread.
+        unsafe {
+            mesh30k_native::helper_main();
+        }
     }
 
     let cli = match help::parse(&ARGUMENTS) {

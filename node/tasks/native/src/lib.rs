@@ -136,11 +136,15 @@ pub fn confine_server(command: &mut std::process::Command, grants: Grants) -> st
     ))
 }
 
-/// Serves a [`Runner`] on stdin and stdout, and then exits. Call it before the process opens a file
-/// or starts a thread.
-pub fn helper_main() -> ! {
+/// Serves a [`Runner`] on stdin and stdout, and then exits.
+///
+/// # Safety
+/// The process must not have opened a file or started a thread.
+#[expect(unsafe_code, reason = "the helper closes all descriptors, and forks")]
+pub unsafe fn helper_main() -> ! {
     #[cfg(target_os = "linux")]
-    match linux::serve() {
+    // SAFETY: The contract is the same.
+    match unsafe { linux::serve() } {
         Ok(()) => std::process::exit(0),
         Err(error) => linux::warn(format_args!("the helper for native jobs failed: {error}")),
     }

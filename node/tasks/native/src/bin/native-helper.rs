@@ -1,5 +1,7 @@
 //! The helper process for this crate's tests. A node starts its own binary instead.
 
+#[expect(unsafe_code, reason = "the helper takes over the process")]
 fn main() {
-    mesh30k_native::helper_main()
+    // SAFETY: The process has just started.
+    unsafe { mesh30k_native::helper_main() }
 }

@@ -19,6 +19,7 @@ use std::os::fd::{AsFd as _, AsRawFd as _, OwnedFd};
 use std::os::unix::ffi::OsStrExt as _;
 use std::os::unix::net::{UnixDatagram, UnixStream};
 use std::os::unix::process::ExitStatusExt as _;
+use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::path::PathBuf;
 use std::process::ExitStatus;
 
@@ -170,8 +171,29 @@ enum Session {
 }
 
 /// Runs in the helper's child, until the helper closes the link.
-pub(super) fn main(setup: &Setup<'_>, link: &Link) -> ! {
-    let served = confine(setup, link).and_then(|(ruleset, pid_counter)| {
+///
+/// # Safety
+/// The process must have only one thread.
+#[expect(unsafe_code, reason = "it closes the descriptors of the helper")]
+pub(super) unsafe fn main(setup: &Setup<'_>, link: &Link) -> ! {
+    // A panic must not return into the code of the helper, which would drop closed descriptors.
+    let served = catch_unwind(AssertUnwindSafe(|| {
+        // SAFETY: Init uses no descriptor of `setup`, and exits without dropping anything.
+        unsafe {
+            sys::close_descriptors(&[
+                link.messages.as_raw_fd(),
+                link.files.as_raw_fd(),
+                link.portal.as_raw_fd(),
+            ])?;
+        }
+        let null = OwnedFd::from(File::open("/dev/null")?);
+        for number in 0..=2 {
+            // SAFETY: This is a standard stream.
+            unsafe { sys::install_descriptor(&null, number) }?;
+        }
+        drop(null);
+
+        let (ruleset, pid_counter) = confine(setup, link)?;
         let child_signals = sys::watch_children()?;
         let stack = vec![0; STACK_BYTES];
         Server {
@@ -184,8 +206,8 @@ pub(super) fn main(setup: &Setup<'_>, link: &Link) -> ! {
             shells: BTreeMap::new(),
         }
         .serve()
-    });
-    if let Err(error) = served {
+    }));
+    if let Ok(Err(error)) = served {
         // This fails only if the helper has died.
         drop(send(link, &Report::failed(&error)));
     }
@@ -202,14 +224,6 @@ fn confine(
     link: &Link,
 ) -> io::Result<(Option<RulesetCreated>, Option<PidCounter>)> {
     let launch = setup.launch;
-    sys::close_descriptors(&[
-        link.messages.as_raw_fd(),
-        link.files.as_raw_fd(),
-        link.portal.as_raw_fd(),
-    ])?;
-    let null = OwnedFd::from(File::open("/dev/null")?);
-    (0..=2).try_for_each(|number| sys::install_descriptor(&null, number))?;
-    drop(null);
     // Process 1 receives a job's signal only if it has a handler, and Rust has installed these.
     for signal in [libc::SIGSEGV, libc::SIGBUS, libc::SIGPIPE] {
         sys::restore_default_action(signal);
@@ -467,6 +481,7 @@ impl Server<'_> {
 
     /// Returns the new process, and whether it has executed the program. If not, its stderr says
     /// why.
+    #[expect(unsafe_code, reason = "the child shares this process's memory")]
     fn spawn(
         &mut self,
         command: &Command,
@@ -484,7 +499,7 @@ impl Server<'_> {
         let env = Words::new(command.env.clone())?;
 
         // This runs in the child, which shares the memory of this process until `exec`.
-        let prepare = || {
+        let prepare = || -> io::Result<()> {
             sys::unblock_sigchld()?;
             match session {
                 Session::Inherited => process::setpgid(None, None)?,
@@ -508,10 +523,11 @@ impl Server<'_> {
             process::chdir(&*command.work_dir)?;
             // The descriptors are above 2, and those of a program ascend. So none is replaced
             // before it is copied.
-            files
-                .iter()
-                .zip(0..)
-                .try_for_each(|(file, number)| sys::install_descriptor(file, number))
+            for (file, number) in files.iter().zip(0..) {
+                // SAFETY: The child has its own descriptors, and next calls `exec` or exits.
+                unsafe { sys::install_descriptor(file, number) }?;
+            }
+            Ok(())
         };
 
         let mut is_prepared = false;
@@ -522,7 +538,8 @@ impl Server<'_> {
             }
             Err(error) => error,
         };
-        match sys::spawn(&mut self.stack, &mut start)? {
+        // SAFETY: Init has only one thread. `start` does not recurse, and keeps no descriptor.
+        match unsafe { sys::spawn(&mut self.stack, &mut start) }? {
             (pid, None) => Ok((pid, true)),
             (pid, Some(error)) if is_prepared && error.kind() != ErrorKind::OutOfMemory => {
                 let stderr = files.into_iter().nth(2).ok_or(ErrorKind::InvalidInput)?;

@@ -46,11 +46,17 @@ use crate::protocol::{Features, Reply, Request};
 const SANDBOX_IDLE_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Answers requests until the node closes the pipe or dies.
-pub(crate) fn serve() -> io::Result<()> {
-    sys::close_descriptors(&[])?;
+///
+/// # Safety
+/// As for [`helper_main`](crate::helper_main).
+#[expect(unsafe_code, reason = "it closes inherited descriptors, and forks")]
+pub(crate) unsafe fn serve() -> io::Result<()> {
+    // SAFETY: No descriptor has an owner yet.
+    unsafe { sys::close_descriptors(&[]) }?;
     let node = process::getppid();
     become_reaper()?;
-    if sys::fork()?.is_some() {
+    // SAFETY: The process has only one thread.
+    if unsafe { sys::fork() }?.is_some() {
         return guard();
     }
 

@@ -33,6 +33,7 @@ const GPU_DEVICES: [&str; 4] = ["/dev/nvidia", "/dev/kfd", "/dev/dxg", "/dev/dri
 /// memory.
 const DESCRIPTORS_MAX: u64 = 256;
 
+#[expect(unsafe_code, reason = "it runs code between `fork` and `exec`")]
 pub(crate) fn confine(command: &mut Command, grants: Grants) -> io::Result<()> {
     let access = Access {
         readable: existing(&grants.readable),
@@ -64,7 +65,7 @@ pub(crate) fn confine(command: &mut Command, grants: Grants) -> io::Result<()> {
     let (reader, writer) = io::pipe()?;
     let lifeline = [OwnedFd::from(reader), OwnedFd::from(writer)];
 
-    sys::before_exec(command.process_group(0), move || {
+    let enter = move || -> io::Result<()> {
         let ruleset = ruleset.take().ok_or(Errno::INVAL)?;
 
         // A dying process closes the two ends in either order.
@@ -98,7 +99,10 @@ pub(crate) fn confine(command: &mut Command, grants: Grants) -> io::Result<()> {
             )?;
         }
         Ok(())
-    });
+    };
+    // SAFETY: `enter` makes system calls and allocates. The C library resets the lock of `malloc`
+    // in the child.
+    unsafe { command.process_group(0).pre_exec(enter) };
     Ok(())
 }
 

@@ -98,6 +98,7 @@ pub(super) fn tasks_max(launch: &Launch) -> u32 {
 impl Init {
     /// Builds the confinement, and waits until init is ready in it. The helper must have no other
     /// child.
+    #[expect(unsafe_code, reason = "it forks")]
     pub(super) fn start(
         launch: &Launch,
         workspace: &Workspace,
@@ -164,8 +165,10 @@ impl Init {
         };
 
         // The child becomes init, and never returns from `main`.
-        let Some(child) = sys::fork()? else {
-            init::main(&setup, &theirs)
+        // SAFETY: The helper's other threads belong to brokers, and init uses nothing of theirs.
+        let Some(child) = (unsafe { sys::fork() })? else {
+            // SAFETY: A fork has only one thread.
+            unsafe { init::main(&setup, &theirs) }
         };
         drop(theirs);
         if let Err(stopped) = wait_for_report(&link, channel) {

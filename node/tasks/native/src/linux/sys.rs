@@ -1,13 +1,13 @@
-//! Safe wrappers for the system calls that the standard library and our build of rustix lack.
+//! Wrappers for the system calls that the standard library and our build of rustix lack.
 #![expect(unsafe_code, reason = "this module makes raw system calls")]
 
 use std::ffi::{CStr, CString, c_void};
 use std::ops::Range;
 use std::os::fd::{AsFd, AsRawFd as _, FromRawFd as _, OwnedFd, RawFd};
 use std::os::unix::net::UnixDatagram;
-use std::os::unix::process::{CommandExt as _, ExitStatusExt as _};
+use std::os::unix::process::ExitStatusExt as _;
 use std::path::Path;
-use std::process::{Command, ExitStatus};
+use std::process::ExitStatus;
 use std::time::Duration;
 use std::{fs, io, iter, mem, ptr};
 
@@ -44,9 +44,11 @@ pub(super) fn is_readable(source: &impl AsFd, timeout: Duration) -> io::Result<b
     Ok(retry_on_intr(|| poll(&mut [PollFd::new(source, PollFlags::IN)], Some(&timeout)))? > 0)
 }
 
-/// Closes all descriptors above 2, except `kept`. The process must never use or drop their owners
-/// again.
-pub(super) fn close_descriptors(kept: &[RawFd]) -> io::Result<()> {
+/// Closes all descriptors above 2, except `kept`.
+///
+/// # Safety
+/// The process must never use or drop their owners again.
+pub(super) unsafe fn close_descriptors(kept: &[RawFd]) -> io::Result<()> {
     let entries = fs::read_dir("/proc/self/fd")?;
     let numbers: Vec<RawFd> = entries
         .filter_map(|entry| entry.ok()?.file_name().to_str()?.parse().ok())
@@ -62,10 +64,13 @@ pub(super) fn close_descriptors(kept: &[RawFd]) -> io::Result<()> {
     Ok(())
 }
 
-/// Forks, and returns the child in the parent. The child may allocate, but must take no lock of
-/// another thread.
-pub(super) fn fork() -> io::Result<Option<Pid>> {
-    // SAFETY: The child takes only the lock of `malloc`, which the C library resets.
+/// Forks, and returns the child in the parent.
+///
+/// # Safety
+/// The child must use no lock or data of another thread. It may allocate, because the C library
+/// resets the lock of `malloc`.
+pub(super) unsafe fn fork() -> io::Result<Option<Pid>> {
+    // SAFETY: The caller upholds the contract above.
     checked(unsafe { libc::fork() }).map(Pid::from_raw)
 }
 
@@ -79,8 +84,12 @@ pub(super) fn exit(code: i32) -> ! {
 /// `exec`.
 ///
 /// `start` runs in the child on `stack`, and returns only if it fails. Returns the child's ID and
-/// that error. This process must have only one thread.
-pub(super) fn spawn(
+/// that error.
+///
+/// # Safety
+/// This process must have only one thread, and `stack` must be large enough for `start`. The child
+/// has its own descriptors, so `start` must leave none in the shared memory.
+pub(super) unsafe fn spawn(
     stack: &mut [u8],
     start: &mut dyn FnMut() -> io::Error,
 ) -> io::Result<(i32, Option<io::Error>)> {
@@ -138,9 +147,11 @@ pub(super) fn exec(path: &CStr, args: &Words, env: &Words) -> io::Error {
     io::Error::last_os_error()
 }
 
-/// Makes the descriptor `number` refer to `file`, also after `exec`. The process must not use its
-/// old owner again.
-pub(super) fn install_descriptor(file: &OwnedFd, number: RawFd) -> io::Result<()> {
+/// Makes the descriptor `number` refer to `file`, also after `exec`.
+///
+/// # Safety
+/// `number` must be a standard stream, or the process must never use or drop its old owner again.
+pub(super) unsafe fn install_descriptor(file: &OwnedFd, number: RawFd) -> io::Result<()> {
     // SAFETY: The caller has given up the descriptor that this closes.
     checked(unsafe { libc::dup2(file.as_raw_fd(), number) }).map(drop)
 }
@@ -155,17 +166,6 @@ pub(super) fn ignore_termination() {
         // SAFETY: This installs no handler, and fails only for an invalid signal.
         unsafe { libc::signal(signal, libc::SIG_IGN) };
     }
-}
-
-/// Runs `step` in the child, between `fork` and `exec`. It may allocate, but must take no other
-/// lock.
-pub(super) fn before_exec(
-    command: &mut Command,
-    step: impl FnMut() -> io::Result<()> + Send + Sync + 'static,
-) {
-    // SAFETY: Another thread may hold a lock during the fork. `step` takes only that of `malloc`,
-    // which the C library resets in the child.
-    unsafe { command.pre_exec(step) };
 }
 
 /// Makes the kernel kill the group that this process leads when the other end of a pipe is closed.
@@ -267,8 +267,11 @@ pub(super) fn schedule_when_idle() -> io::Result<()> {
     .map(drop)
 }
 
-/// Enters new namespaces. `flags` must name only namespaces.
+/// Enters new namespaces. Fails for other `flags` than those of the namespaces that we use.
 pub(super) fn unshare(flags: libc::c_int) -> io::Result<()> {
+    if flags & !(libc::CLONE_NEWNS | libc::CLONE_NEWPID | libc::CLONE_NEWCGROUP) != 0 {
+        return Err(io::ErrorKind::InvalidInput.into());
+    }
     // SAFETY: These flags do not affect memory or descriptors.
     checked(unsafe { libc::unshare(flags) }).map(drop)
 }

@@ -11,6 +11,7 @@ use std::io::{self, ErrorKind, Read as _};
 use std::os::fd::{AsFd as _, AsRawFd as _};
 use std::os::unix::ffi::OsStrExt as _;
 use std::os::unix::fs::FileExt as _;
+use std::os::unix::process::CommandExt as _;
 use std::path::Path;
 use std::process::{Child, Command, Stdio};
 
@@ -232,7 +233,12 @@ impl Bubblewrap {
             .arg("--")
             .args(PLACEHOLDER);
         if let Some(switch) = switch {
-            sys::before_exec(&mut command, move || switch.apply());
+            #[expect(unsafe_code, reason = "it runs code between `fork` and `exec`")]
+            // SAFETY: `apply` makes system calls and allocates. The C library resets the lock of
+            // `malloc` in the child.
+            unsafe {
+                command.pre_exec(move || switch.apply());
+            }
         }
 
         // The placeholder writes a byte once it runs inside the namespaces.
@@ -281,7 +287,10 @@ impl Bubblewrap {
 
         // Only a child enters the new PID namespace, so fork and let the parent exit.
         sys::unshare(libc::CLONE_NEWPID)?;
-        if sys::fork()?.is_some() {
+        #[expect(unsafe_code, reason = "it forks")]
+        // SAFETY: The helper's child has only one thread.
+        let child = unsafe { sys::fork() }?;
+        if child.is_some() {
             sys::exit(0);
         }
 

@@ -37,6 +37,7 @@ pub(in crate::linux) fn create_root(root: &Path, owner: Option<u32>) -> io::Resu
 }
 
 /// Runs in init. `files` start with the layer and the pipe for the result. Returns the new process.
+#[expect(unsafe_code, reason = "it forks, and closes the descriptors of init")]
 pub(in crate::linux) fn start_unpacker(
     launch: &Launch,
     bytes_max: u64,
@@ -47,12 +48,15 @@ pub(in crate::linux) fn start_unpacker(
         .next()
         .zip(files.next())
         .ok_or(ErrorKind::InvalidInput)?;
-    if let Some(child) = sys::fork()? {
+    // SAFETY: Init has only one thread.
+    if let Some(child) = unsafe { sys::fork() }? {
         return Ok(child.as_raw_pid());
     }
     // A panic must not return into the code of init.
     let reported = catch_unwind(AssertUnwindSafe(|| {
-        let outcome = match confine(&[layer.as_raw_fd(), report.as_raw_fd()]) {
+        // SAFETY: This process uses only these two from now on, and exits without dropping anything.
+        let closed = unsafe { sys::close_descriptors(&[layer.as_raw_fd(), report.as_raw_fd()]) };
+        let outcome = match closed.and_then(|()| confine()) {
             Ok(()) => layer::apply(launch, layer, bytes_max),
             Err(error) => Err(UnpackError::Other(Failure::failed(format!(
                 "cannot confine the unpacker: {error}"
@@ -63,8 +67,7 @@ pub(in crate::linux) fn start_unpacker(
     sys::exit(i32::from(!matches!(reported, Ok(Ok(())))))
 }
 
-fn confine(kept_descriptors: &[i32]) -> io::Result<()> {
-    sys::close_descriptors(kept_descriptors)?;
+fn confine() -> io::Result<()> {
     // At the time limit, the supervisor signals every process group but the helper's.
     process::setpgid(None, None)?;
 
