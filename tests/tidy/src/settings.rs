@@ -4,7 +4,7 @@ use crate::lines::unwrapped;
 use crate::mask::mask;
 use crate::tree::Tree;
 
-const TABLE: &str = "node/home/src/config/schema.rs";
+const TABLE: &str = "node/home/src/config/settings.rs";
 
 /// Finds node settings that no code reads.
 ///
@@ -40,22 +40,41 @@ pub(crate) fn unread(tree: &Tree) -> Vec<String> {
     let Some(table) = tree.files.get(TABLE) else {
         return vec![format!("{TABLE}: missing")];
     };
-    let keys = table.split(" key(").filter_map(|row| {
-        row.trim_start()
-            .strip_prefix('"')?
-            .split('"')
-            .next()?
-            .split_once('.')
-    });
-    let unread = keys.filter(|(section, field)| !is_read(section, field));
+    let keys = declared(table);
+    if keys.is_empty() {
+        return vec![format!("{TABLE}: declares no setting")];
+    }
+    let unread = keys
+        .into_iter()
+        .filter(|(section, field)| !is_read(section, field));
     unread
         .map(|(section, field)| format!("{TABLE}: no code reads the setting {section}.{field}"))
         .collect()
 }
 
+/// Returns the section and the name of each field in a `section!`.
+fn declared(table: &str) -> Vec<(&str, &str)> {
+    let mut keys = Vec::new();
+    for text in table.split("#[section(\"").skip(1) {
+        let section = text.split('"').next().unwrap_or_default();
+        for row in text.split("#[key(").skip(1) {
+            let field = row
+                .split_once(")]\n")
+                .and_then(|(_, it)| it.split_once(':'));
+            if let Some(name) = field.and_then(|(head, _)| head.split_whitespace().last()) {
+                keys.push((section, name));
+            }
+        }
+    }
+    keys
+}
+
 #[test]
 fn finds_unread_setting() {
-    let table = (TABLE, "    key(\n        \"node.region\", Kind::Region),");
+    let table = (
+        TABLE,
+        "#[section(\"node\")]\n#[key(Kind::Region)]\npub region: String,",
+    );
     crate::passes(
         unread,
         &[table, ("node/src/a.rs", "config.node.region.parse()")],
