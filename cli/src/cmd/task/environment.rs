@@ -10,6 +10,9 @@
 //! A downloaded project may be hostile, and may bring its own `.venv`.
 //! - This process only reads files. Interpreters and build backends run in confinement.
 //! - A wheel has no content from outside its environment.
+//!
+//! Each file of an environment, and of the sources of an editable install, is either in the job or
+//! among its [`Omissions`]. The exceptions are caches, and the files of the environment's own tools.
 
 mod cache;
 mod conda;
@@ -34,7 +37,7 @@ use serde_json::json;
 use self::editable::Editable;
 use self::files::{EnvironmentFile, PYPROJECT, UV_LOCK, VENV};
 use self::installed::{Prefix, python_version};
-use super::input::tree::{Mounts, repository_top};
+use super::input::tree::{Mounts, Omissions, note_omissions, repository_top};
 use crate::output::note;
 use crate::render::Output;
 use crate::session::Session;
@@ -64,6 +67,7 @@ struct Stored {
     /// `None` if the host's own programs will do.
     environment: Option<Environment>,
     editable: Vec<Editable>,
+    omitted: Omissions,
 }
 
 impl Describe {
@@ -75,9 +79,10 @@ impl Describe {
         };
         let python = self.python.as_deref().and_then(python_version);
         let stored = match source {
-            Some(source) => source.store(&session.home_node()?, python)?,
+            Some(source) => source.store(&session.home_node()?, python, &[])?,
             None => Stored::default(),
         };
+        note_omissions(&stored.omitted, "send it as an input");
 
         let editable: Vec<_> = stored.editable.iter().map(|it| &it.source).collect();
         let answer = json!({ "environment": stored.environment, "editable": editable });
@@ -185,8 +190,12 @@ pub(super) fn apply(
     let Stored {
         environment,
         editable,
-    } = source.store(client, None).context(ADVICE)?;
+        omitted,
+    } = source
+        .store(client, None, mounts.requested())
+        .context(ADVICE)?;
     program.environment = environment;
+    mounts.omit(omitted);
 
     editable::add_sources(&editable, &current, program, mounts)?;
     if let (Source::Installed(prefix), true) = (&source, is_project) {
@@ -226,10 +235,16 @@ impl Source {
         Ok(EnvironmentFile::of_project()?.map(Self::File))
     }
 
-    /// `python` overrides the version that a file asks for.
-    fn store(&self, client: &ApiClient, python: Option<PythonVersion>) -> Result<Stored> {
+    /// `python` overrides the version that a file asks for. The `requested` paths are sent even if
+    /// they look like secrets.
+    fn store(
+        &self,
+        client: &ApiClient,
+        python: Option<PythonVersion>,
+        requested: &[PathBuf],
+    ) -> Result<Stored> {
         match self {
-            Self::Installed(prefix) => snapshot::store_installed(client, prefix)
+            Self::Installed(prefix) => snapshot::store_installed(client, prefix, requested)
                 .with_context(|| format!("cannot read {}", prefix.dir.display())),
             Self::File(file) => file.store(client, python),
         }

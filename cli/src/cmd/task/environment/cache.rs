@@ -138,6 +138,7 @@ impl Entry {
                 glibc_minor: snapshot.glibc_minor,
             }),
             editable: snapshot.editable,
+            omitted: snapshot.omitted,
         })
     }
 }

@@ -223,7 +223,7 @@ impl EnvironmentFile {
             client.call_without_timeout(routes::RESOLVE_ENVIRONMENT.with(&request))?;
         Ok(Stored {
             environment: Some(environment),
-            editable: Vec::new(),
+            ..Stored::default()
         })
     }
 
@@ -261,7 +261,7 @@ impl EnvironmentFile {
         let mut git = None;
         if !self.is_self_contained() {
             hasher.update(dir.join(name).as_os_str().as_encoded_bytes());
-            files = project_files(root)?;
+            files = project_files(root)?.0;
             // Build backends take a version from the repository.
             git =
                 Some(root.join(".git")).filter(|git| git.is_dir() && repository_top(root) == *root);
@@ -396,8 +396,14 @@ impl Build<'_> {
             copy: self.copy,
             original: root,
         };
-        let mut snapshot =
-            snapshot::take(entry, self.tools, &site, &BTreeSet::new(), Some(copied))?;
+        let mut snapshot = snapshot::take(
+            entry,
+            self.tools,
+            &site,
+            &BTreeSet::new(),
+            Some(copied),
+            &[],
+        )?;
         if let Some(pip) = &mut snapshot.lock.pip {
             pip.wheels.extend(public);
         }

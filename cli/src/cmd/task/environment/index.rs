@@ -133,7 +133,7 @@ impl<'a> Index<'a> {
     ) -> Result<Vec<Wheel>, Failure> {
         let candidates: BTreeMap<_, _> = packages
             .iter()
-            .filter(|package| package.origin == Origin::Index)
+            .filter(|package| package.origin == Origin::Index && !site.is_modified(package))
             .map(|package| (package.name.as_str(), package))
             .collect();
         let pins = candidates
@@ -154,7 +154,7 @@ impl<'a> Index<'a> {
             if stamps.map(|stamp| stamp.bytes).sum::<u64>() <= COMPARED_BYTES_MAX {
                 urls.push(format!("{} @ {url}", release.name));
                 small.push((package, release.locked()));
-            } else if !site.is_modified(package) {
+            } else {
                 equal.push(release.locked());
             }
         }

@@ -21,6 +21,20 @@ use crate::cmd::task::input::tree::is_environment;
 use crate::files::read_if_present;
 
 const PYVENV: &str = "pyvenv.cfg";
+/// What belongs to the tools that manage an environment. A host has its own, and these may hold the
+/// credentials of an index. A directory has a final slash.
+const TOOL_FILES: &str = "pyvenv.cfg lib64 .gitignore .lock CACHEDIR.TAG pip.conf uv.toml";
+/// The same for conda.
+const CONDA_FILES: &str = "conda-meta/ conda-bld/ envs/ pkgs/ etc/conda/ var/cache/ condarc.d/ \
+    condarc .condarc .mambarc .messages.txt _conda uninstall.sh LICENSE.txt";
+/// The same for `bin`, up to the first dot. Users keep secret variables in activation scripts.
+const TOOL_PROGRAMS: &str = "python python3 \u{1d70b}thon pydoc activate Activate activate_this \
+    deactivate preactivate postactivate predeactivate postdeactivate";
+/// The environment's part of a directory that also holds the user's work.
+const STANDARD_DIRS: [&str; 5] = ["bin/", "etc/", "include/", "lib/", "share/"];
+
+/// Files and links, by their paths relative to the prefix.
+pub(super) type Listing = BTreeMap<String, Stamp>;
 
 /// The directory of a virtual or conda environment.
 #[derive(Debug, PartialEq, Eq)]
@@ -35,8 +49,7 @@ pub(super) struct Site<'a> {
     pub(super) python: PythonVersion,
     /// The `site-packages` directory, with a final slash.
     pub(super) dir: String,
-    /// What is in that directory and in `bin`, without cached bytecode.
-    pub(super) listing: BTreeMap<String, Stamp>,
+    pub(super) listing: Listing,
 }
 
 /// What changes when a file does.
@@ -121,29 +134,82 @@ impl Prefix {
             bail!("it has no lib/python3.N/site-packages; hosts provide only the standard CPython");
         };
 
-        let dir = site_dir(python);
-        let mut listing = BTreeMap::new();
-        for top in [dir.as_str(), "bin/"] {
-            list(&self.dir, top, &mut listing)?;
-        }
         Ok(Some(Site {
             prefix: &self.dir,
             python,
-            dir,
-            listing,
+            dir: site_dir(python),
+            listing: self.listing()?,
         }))
     }
 
-    /// Returns a hash that changes whenever a package or one of the files in `site` does.
-    pub(super) fn fingerprint(&self, site: Option<&Site<'_>>) -> io::Result<Hash> {
-        let mut records = BTreeMap::new();
-        list(&self.dir, &format!("{CONDA_META}/"), &mut records)?;
-        let files = site.iter().flat_map(|site| &site.listing);
+    /// Lists the whole environment, without cached bytecode and the files of its tools.
+    pub(super) fn listing(&self) -> io::Result<Listing> {
+        // `python -m venv .` puts the environment into the project.
+        if env::current_dir()?.starts_with(&self.dir) {
+            self.list(&STANDARD_DIRS)
+        } else {
+            self.list(&[""])
+        }
+    }
+
+    /// Returns a hash that changes whenever a conda package, a file in `listing` or one of the
+    /// `requested` paths in the environment does.
+    pub(super) fn fingerprint(&self, listing: &Listing, requested: &[PathBuf]) -> io::Result<Hash> {
+        let records = self.list(&[&format!("{CONDA_META}/")])?;
         let mut hasher = blake3::Hasher::new();
-        for (path, stamp) in files.chain(&records) {
+        for (path, stamp) in listing.iter().chain(&records) {
             stamp.hash(path, &mut hasher);
         }
+        for path in requested.iter().filter(|it| it.starts_with(&self.dir)) {
+            hasher.update(path.as_os_str().as_encoded_bytes());
+        }
         Ok(Hash(hasher.finalize().into()))
+    }
+
+    /// Lists the directories `tops`, which need not exist.
+    fn list(&self, tops: &[&str]) -> io::Result<Listing> {
+        let is_conda = self.dir.join(CONDA_META).is_dir();
+        let mut listing = Listing::new();
+        let mut pending: Vec<_> = tops.iter().copied().map(str::to_owned).collect();
+        while let Some(dir) = pending.pop() {
+            let entries = match fs::read_dir(self.dir.join(&dir)) {
+                // A local run cannot read it either.
+                Err(error)
+                    if matches!(
+                        error.kind(),
+                        ErrorKind::NotFound | ErrorKind::PermissionDenied
+                    ) =>
+                {
+                    continue;
+                }
+                entries => entries?,
+            };
+            for entry in entries {
+                let entry = entry?;
+                let is_dir = entry.file_type()?.is_dir();
+                let slash = if is_dir { "/" } else { "" };
+                let path = format!("{dir}{}{slash}", entry.file_name().to_string_lossy());
+                if belongs_to_tool(&path, is_conda) {
+                    continue;
+                }
+                if is_dir {
+                    pending.push(path);
+                } else {
+                    listing.insert(path, Stamp::of(&entry.metadata()?));
+                }
+            }
+        }
+        Ok(listing)
+    }
+}
+
+fn belongs_to_tool(path: &str, is_conda: bool) -> bool {
+    let is_among = |name: &str, names: &str| names.split(' ').any(|known| known == name);
+    match path.split_once('/') {
+        _ if path.ends_with("/__pycache__/") => true,
+        Some(("lib", inner)) => inner.contains("/site-packages/_virtualenv."),
+        Some(("bin", name)) => is_among(name.split('.').next().unwrap_or(name), TOOL_PROGRAMS),
+        _ => is_among(path, TOOL_FILES) || is_conda && is_among(path, CONDA_FILES),
     }
 }
 
@@ -161,27 +227,6 @@ impl Stamp {
         hasher.update(&self.modified.0.to_le_bytes());
         hasher.update(&self.modified.1.to_le_bytes());
     }
-}
-
-/// Adds the files and links below `top`, which ends with a slash and need not exist.
-fn list(prefix: &Path, top: &str, listing: &mut BTreeMap<String, Stamp>) -> io::Result<()> {
-    let mut pending = vec![top.to_owned()];
-    while let Some(dir) = pending.pop() {
-        let entries = match fs::read_dir(prefix.join(&dir)) {
-            Err(error) if error.kind() == ErrorKind::NotFound => continue,
-            entries => entries?,
-        };
-        for entry in entries {
-            let entry = entry?;
-            let path = format!("{dir}{}", entry.file_name().to_string_lossy());
-            if !entry.file_type()?.is_dir() {
-                listing.insert(path, Stamp::of(&entry.metadata()?));
-            } else if !path.ends_with("/__pycache__") {
-                pending.push(path + "/");
-            }
-        }
-    }
-    Ok(())
 }
 
 /// Returns the version in the name of the file to which `interpreter` leads.
@@ -310,14 +355,17 @@ impl Site<'_> {
     pub(super) fn is_modified(&self, package: &Package) -> bool {
         let record = format!("{}{}.dist-info/RECORD", self.dir, package.stem);
         let installed_at = self.listing.get(&record).map(|stamp| stamp.modified);
-        let is_modified = |(path, hash): (&String, &String)| match self.listing.get(path) {
-            None => true,
-            Some(stamp) if hash.is_empty() || Some(stamp.modified) <= installed_at => false,
-            Some(_) => !fs::read(self.prefix.join(path))
-                .is_ok_and(|content| record_hash(&content) == *hash),
-        };
-        let mut files = package.files.iter();
-        files.any(|file| file.0.starts_with(&self.dir) && is_modified(file))
+        package.files.iter().any(|(path, hash)| {
+            let Some(stamp) = self.listing.get(path) else {
+                return true;
+            };
+            // To hash all modules of a large package would take too long.
+            let is_module = path.starts_with(&self.dir) && !path.contains(".dist-info/");
+            if hash.is_empty() || is_module && Some(stamp.modified) <= installed_at {
+                return false;
+            }
+            !fs::read(self.prefix.join(path)).is_ok_and(|content| record_hash(&content) == *hash)
+        })
     }
 
     /// Returns the canonical directories outside `site-packages` that `.pth` files put on Python's
@@ -374,6 +422,24 @@ pub(super) fn expand_tags(compressed: &str) -> Vec<String> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn listing_of_conda_has_neither_its_settings_nor_other_environments() {
+        let dir = tempfile::tempdir().unwrap();
+        for name in [
+            "conda-meta/a.json",
+            "pkgs/a",
+            "envs/b/c",
+            ".condarc",
+            "lib/R/d",
+        ] {
+            let path = dir.path().join(name);
+            fs::create_dir_all(path.parent().unwrap()).unwrap();
+            fs::write(path, "").unwrap();
+        }
+        let listing = Prefix::at(dir.path()).unwrap().listing().unwrap();
+        assert_eq!(Vec::from_iter(listing.keys()), ["lib/R/d"]);
+    }
 
     #[test]
     fn only_bounds_within_the_minor_version_ask_for_a_patch_release() {

@@ -13,7 +13,6 @@ use mesh30k_ledger::types::Hash;
 use mesh30k_native::environment::{
     LocalTools, Lock, PipLock, Wheel, glibc_minor, without_credentials,
 };
-use mesh30k_native::has_secret_name;
 use mesh30k_types::blob::BlobRef;
 use serde::{Deserialize, Serialize};
 use sha2::{Digest as _, Sha256};
@@ -25,7 +24,7 @@ use super::editable::{self, Editable};
 use super::index::Index;
 use super::installed::{Origin, Package, Prefix, Site, record_hash};
 use super::wheel::WheelWriter;
-use crate::cmd::task::input::tree::summary;
+use crate::cmd::task::input::tree::{Omissions, Reason, first_omitted, summary};
 use crate::output::note;
 
 /// The package that holds the files that belong to no other one.
@@ -40,6 +39,8 @@ const INSTALLER_FILES: [&str; 7] = [
     "uv_cache.json",
     "uv_build.json",
 ];
+const NOT_A_FILE: &str = "only files, and links to files in the environment, are sent; replace it \
+    with a copy";
 /// After the index has failed, it is asked again this much later.
 const LIFETIME_WITHOUT_INDEX: Duration = Duration::from_secs(3_600);
 /// Maximum number of names in a notice.
@@ -53,6 +54,7 @@ pub(super) struct Snapshot {
     pub(super) wheels: BTreeMap<String, BlobRef>,
     pub(super) glibc_minor: Option<u8>,
     pub(super) editable: Vec<Editable>,
+    pub(super) omitted: Omissions,
     /// They are printed at each submission.
     pub(super) notices: Vec<String>,
     /// How long it stays in the cache, if it depends on more than its fingerprint.
@@ -71,12 +73,15 @@ struct Packer<'a> {
     entry: &'a Entry,
     site: &'a Site<'a>,
     copied: Option<Copied<'a>>,
+    requested: &'a [PathBuf],
     snapshot: Snapshot,
-    /// The links whose targets are not sent.
-    outer_links: Vec<String>,
 }
 
-pub(super) fn store_installed(client: &ApiClient, prefix: &Prefix) -> Result<Stored> {
+pub(super) fn store_installed(
+    client: &ApiClient,
+    prefix: &Prefix,
+    requested: &[PathBuf],
+) -> Result<Stored> {
     let shown = prefix.dir.display();
     note(format_args!("using the packages in {shown}"));
     if prefix.inherits_packages() {
@@ -88,11 +93,31 @@ pub(super) fn store_installed(client: &ApiClient, prefix: &Prefix) -> Result<Sto
 
     let entry = Entry::open(Hash::of(prefix.dir.as_os_str().as_encoded_bytes()))?;
     let site = prefix.site()?;
-    let snapshot = entry.get_or_take(prefix.fingerprint(site.as_ref())?, || {
+    let listing = match &site {
+        Some(site) => &site.listing,
+        None => &prefix.listing()?,
+    };
+    let snapshot = entry.get_or_take(prefix.fingerprint(listing, requested)?, || {
         let conda = Records::read(&prefix.dir)?;
         let mut snapshot = match &site {
-            Some(site) => take(&entry, &entry.tools(Vec::new())?, site, &conda.files, None)?,
-            None => Snapshot::default(),
+            Some(site) => take(
+                &entry,
+                &entry.tools(Vec::new())?,
+                site,
+                &conda.files,
+                None,
+                requested,
+            )?,
+            None => {
+                let problem = "no conda package has it; to send it, add Python to the environment";
+                let loose = listing.keys().filter(|it| !conda.files.contains(*it));
+                let omitted =
+                    loose.map(|it| (prefix.dir.join(it), Reason::Unsupported(problem.to_owned())));
+                Snapshot {
+                    omitted: omitted.collect(),
+                    ..Snapshot::default()
+                }
+            }
         };
         entry.remove_tools()?;
 
@@ -108,13 +133,15 @@ pub(super) fn store_installed(client: &ApiClient, prefix: &Prefix) -> Result<Sto
     entry.store(client, snapshot)
 }
 
-/// Returns the snapshot of the Python packages in `site`, except for the files `of_conda`.
+/// Returns the snapshot of the Python packages in `site`, except for the files `of_conda`. The
+/// `requested` paths are sent even if they look like secrets.
 pub(super) fn take(
     entry: &Entry,
     tools: &LocalTools,
     site: &Site<'_>,
     of_conda: &BTreeSet<String>,
     copied: Option<Copied<'_>>,
+    requested: &[PathBuf],
 ) -> Result<Snapshot> {
     let packages = site.packages(of_conda)?;
     let mut snapshot = Snapshot::default();
@@ -134,14 +161,14 @@ pub(super) fn take(
             }
         }
     }
-    snapshot.editable = editable::find(site, &packages, copied, &mut snapshot.notices);
+    snapshot.editable = editable::find(site, &packages, copied, &mut snapshot.omitted);
 
     let mut packer = Packer {
         entry,
         site,
         copied,
+        requested,
         snapshot,
-        outer_links: Vec::new(),
     };
     let unpublished: Vec<_> = packages
         .iter()
@@ -159,13 +186,6 @@ pub(super) fn take(
     wheels.sort_by(|first, second| first.name.cmp(&second.name));
 
     let mut snapshot = packer.snapshot;
-    if !packer.outer_links.is_empty() {
-        snapshot.notices.push(format!(
-            "warning: the job lacks {}, because a link to a directory or out of the environment is \
-             not followed; replace it with a copy",
-            summary(packer.outer_links.iter(), SHOWN_MAX)
-        ));
-    }
     let patches = packages.iter().map(|package| package.python_patch_min);
     snapshot.lock.pip = Some(PipLock {
         python: site.python,
@@ -184,19 +204,23 @@ impl Packer<'_> {
     ) -> Result<Option<Wheel>> {
         let site = self.site;
         let owned: BTreeSet<_> = packages.iter().flat_map(|it| it.files.keys()).collect();
-        let is_wanted = |path: &str| match path.strip_prefix(&site.dir) {
-            // The host's virtual environment has its own.
-            Some(name) => !name.starts_with("_virtualenv.") && !has_secret_name(Path::new(name)),
-            None => is_python_script(&site.prefix.join(path)),
-        };
+        // pip clones editable repositories into the environment.
+        let sources = self.snapshot.editable.iter();
+        let clones: Vec<_> = sources
+            .filter_map(|it| it.source.strip_prefix(site.prefix).ok())
+            .filter(|dir| dir.starts_with("src"))
+            .collect();
         let files: BTreeMap<_, _> = site
             .listing
             .keys()
-            .filter(|path| !owned.contains(path) && !of_conda.contains(*path) && is_wanted(path))
+            .filter(|path| !owned.contains(path) && !of_conda.contains(*path))
+            .filter(|path| !clones.iter().any(|dir| Path::new(path).starts_with(dir)))
             .map(|path| (path.clone(), String::new()))
             .collect();
         let mut generated = editable::support_files(&self.snapshot.editable)?;
-        if files.is_empty() && generated.is_empty() {
+        if !files.is_empty() {
+            note("packing the files in the environment that belong to no package");
+        } else if generated.is_empty() {
             return Ok(None);
         }
 
@@ -213,7 +237,10 @@ impl Packer<'_> {
             format!("{}.dist-info/METADATA", package.stem),
             format!("Metadata-Version: 2.1\nName: {LOOSE_FILES}\nVersion: 0\n").into_bytes(),
         );
-        self.pack(&package, &generated).map(Some)
+        let packed = self.pack(&package, &generated);
+        packed
+            .context("cannot pack the files that belong to no package")
+            .map(Some)
     }
 
     /// Writes the wheel of a package. The names in `generated` are relative to `site-packages`.
@@ -224,7 +251,7 @@ impl Packer<'_> {
         let mut wheel = WheelWriter::new(BufWriter::new(File::create(&path)?), stem);
 
         for (file, hash) in &package.files {
-            let Some((mut content, is_executable)) = self.read(file, hash)? else {
+            let Some((mut content, is_executable)) = self.read(file, hash, &package.origin)? else {
                 continue;
             };
             let name = if let Some(name) = file.strip_prefix(&self.site.dir) {
@@ -239,10 +266,16 @@ impl Packer<'_> {
                     None => format!("{stem}.data/purelib/{name}"),
                 }
             } else if let Some(name) = file.strip_prefix("bin/").filter(|it| !it.contains('/')) {
+                // An installer would replace an edited script with the one of its entry point.
+                let (shebang, dir) = if hash.is_empty() || record_hash(&content) == *hash {
+                    ("#!python\n", "scripts")
+                } else {
+                    ("#!/usr/bin/env python\n", "data/bin")
+                };
                 if let Some(code) = after_python_shebang(&content) {
-                    content = [b"#!python\n", code].concat();
+                    content = [shebang.as_bytes(), code].concat();
                 }
-                format!("{stem}.data/scripts/{name}")
+                format!("{stem}.data/{dir}/{name}")
             } else {
                 format!("{stem}.data/data/{file}")
             };
@@ -270,24 +303,65 @@ impl Packer<'_> {
         })
     }
 
-    /// Returns the content of a file and its executable bit, or `None` if it is not to be sent.
+    /// Returns the content of a file and its executable bit, or `None` if it is deleted or omitted.
     ///
     /// uv can install links into its cache. Their content has the recorded `hash`, so it is no
     /// secret from whoever made the link.
-    fn read(&mut self, file: &str, hash: &str) -> io::Result<Option<(Vec<u8>, bool)>> {
-        let Ok(real) = self.site.prefix.join(file).canonicalize() else {
+    fn read(
+        &mut self,
+        file: &str,
+        hash: &str,
+        origin: &Origin,
+    ) -> io::Result<Option<(Vec<u8>, bool)>> {
+        let prefix = self.site.prefix;
+        let path = prefix.join(file);
+        let real = path.canonicalize().ok();
+        let Some(real) =
+            real.filter(|it| it.is_file() && (it.starts_with(prefix) || !hash.is_empty()))
+        else {
+            if self.site.listing.contains_key(file) {
+                self.omit(path, Reason::Unsupported(NOT_A_FILE.to_owned()));
+            }
             return Ok(None);
         };
-        let metadata = real.metadata()?;
-        let is_inside = real.starts_with(self.site.prefix);
-        if metadata.is_file() && (is_inside || !hash.is_empty()) {
-            let content = fs::read(&real)?;
-            if is_inside || record_hash(&content) == hash {
-                return Ok(Some((content, metadata.permissions().mode() & 0o100 != 0)));
-            }
+
+        let content = fs::read(&real)?;
+        let is_unchanged = !hash.is_empty() && record_hash(&content) == hash;
+        let omitted = match origin {
+            // What an index has published is no secret of the user, whatever its name.
+            Origin::Index if is_unchanged => None,
+            _ if real == path => self.first_omitted(&path),
+            _ if real.starts_with(prefix) => self
+                .first_omitted(&real)
+                .or_else(|| self.first_omitted(&path)),
+            _ if is_unchanged => self.first_omitted(&path),
+            _ => Some((path, Reason::Unsupported(NOT_A_FILE.to_owned()))),
+        };
+        if let Some((path, reason)) = omitted {
+            self.omit(path, reason);
+            return Ok(None);
         }
-        self.outer_links.push(file.to_owned());
-        Ok(None)
+        Ok(Some((
+            content,
+            real.metadata()?.permissions().mode() & 0o100 != 0,
+        )))
+    }
+
+    /// Applies the rules of `--mount`, which do not judge the requested path and its parents.
+    fn first_omitted(&self, path: &Path) -> Option<(PathBuf, Reason)> {
+        let requested = self.requested.iter().map(PathBuf::as_path);
+        let roots = requested.filter(|root| path.starts_with(root));
+        first_omitted(path, roots.fold(self.site.prefix, Ord::max))
+    }
+
+    fn omit(&mut self, path: PathBuf, mut reason: Reason) {
+        // The environment of a copy is deleted, so `--mount` cannot name its files.
+        if self.copied.is_some() && reason == Reason::Secret {
+            let problem = "it may be secret; to send it, install the environment yourself, and \
+                activate it";
+            reason = Reason::Unsupported(problem.to_owned());
+        }
+        self.snapshot.omitted.insert(path, reason);
     }
 }
 
@@ -330,11 +404,6 @@ fn without_private_addresses(metadata: &[u8]) -> Vec<u8> {
     cleaned.into_bytes()
 }
 
-fn is_python_script(path: &Path) -> bool {
-    path.symlink_metadata().is_ok_and(|file| file.is_file())
-        && fs::read(path).is_ok_and(|content| after_python_shebang(&content).is_some())
-}
-
 /// Returns a Python script without the lines that name its interpreter, or `None` for another file.
 fn after_python_shebang(content: &[u8]) -> Option<&[u8]> {
     // Installers go through the shell if the interpreter's path is long, or has a space.
@@ -361,11 +430,13 @@ mod tests {
         mkdir -p venv/bin $info lab/src; touch venv/pyvenv.cfg lab/setup.py $site/egg.py
         echo hunter2 >secret; ln -s "$PWD/secret" $site/linked.py; ln -s "$PWD/secret" $site/loose.py
         echo "$PWD/lab/src" >$site/lab.pth; echo /etc >$site/other.pth
-        printf '#!%s/venv/bin/python\nmain()\n' "$PWD" >venv/bin/lab
+        printf '#!%s/venv/bin/python\nmain()\n' "$PWD" | tee venv/bin/lab >venv/bin/tool
+        mkdir $site/secrets venv/share; touch venv/share/rate venv/bin/sort
+        echo hunter2 | tee $site/.env $site/secrets/db $site/en.key venv/pip.conf >venv/bin/activate
         printf '\177ELF\0GLIBC_2.34\0' >$site/fast.so
         echo 'Requires-Dist: a @ https://me:hunter2@a.org/a.whl' >$info/METADATA
         echo "{\"url\": \"file://$PWD/lab\", \"dir_info\": {\"editable\": true}}" >$info/direct_url.json
-        printf '%s,sha256=0,0\n' lab.pth linked.py fast.so ../../../bin/lab ../../../../secret "$PWD/secret" \
+        printf '%s,sha256=0,0\n' .env lab.pth linked.py fast.so ../../../bin/lab ../../../../secret "$PWD/secret" \
             My_Lab-1.0.dist-info/METADATA My_Lab-1.0.dist-info/RECORD My_Lab-1.0.dist-info/direct_url.json >$info/RECORD"#;
 
     fn sh(dir: &Path, script: &str) -> String {
@@ -379,15 +450,15 @@ mod tests {
         String::from_utf8(output.stdout).unwrap()
     }
 
-    fn snapshot(dir: &Path) -> Snapshot {
+    fn snapshot(dir: &Path, requested: &[PathBuf]) -> Snapshot {
         let prefix = Prefix::at(&dir.join("venv")).unwrap();
         let site = prefix.site().unwrap().unwrap();
         let entry = Entry::open_in(&dir.join("cache"), Hash::of(b"")).unwrap();
         let tools = entry.tools(Vec::new()).unwrap();
-        let fingerprint = prefix.fingerprint(Some(&site)).unwrap();
+        let fingerprint = prefix.fingerprint(&site.listing, requested).unwrap();
         entry
             .get_or_take(fingerprint, || {
-                take(&entry, &tools, &site, &BTreeSet::new(), None)
+                take(&entry, &tools, &site, &BTreeSet::new(), None, requested)
             })
             .unwrap()
     }
@@ -396,7 +467,7 @@ mod tests {
     fn unpacked() -> (tempfile::TempDir, Snapshot) {
         let dir = tempfile::tempdir().unwrap();
         sh(dir.path(), SETUP);
-        let snapshot = snapshot(dir.path());
+        let snapshot = snapshot(dir.path(), &[]);
         sh(
             dir.path(),
             "for wheel in cache/*/wheels/*; do python3 -m zipfile -e $wheel out; done",
@@ -413,26 +484,88 @@ mod tests {
         );
         assert_eq!(snapshot.glibc_minor, Some(34));
         assert_eq!(snapshot.editable.len(), 1);
-        let notices = snapshot.notices.join("\n");
-        assert!(
-            ["/etc", "linked.py", "loose.py"]
-                .iter()
-                .all(|it| notices.contains(it))
+        assert_eq!(
+            omitted(&snapshot),
+            ".env en.key etc linked.py loose.py secrets"
         );
 
-        let script =
-            "ls out/*/purelib/egg.py >/dev/null; grep -r hunter2 out || cat out/*/scripts/lab";
-        assert_eq!(sh(dir.path(), script), "#!python\nmain()\n");
+        let script = "cd out; ls */purelib/egg.py */data/share/rate */scripts/sort >/dev/null
+            grep -r hunter2 . || cat */scripts/tool */data/bin/lab";
+        assert_eq!(
+            sh(dir.path(), script),
+            "#!python\nmain()\n#!/usr/bin/env python\nmain()\n"
+        );
+    }
+
+    fn omitted(snapshot: &Snapshot) -> String {
+        let paths = snapshot.omitted.keys();
+        let names: BTreeSet<_> = paths.filter_map(|it| it.file_name()?.to_str()).collect();
+        Vec::from_iter(names).join(" ")
+    }
+
+    #[test]
+    fn requested_secrets_are_sent() {
+        let (dir, _) = unpacked();
+        let site = dir
+            .path()
+            .canonicalize()
+            .unwrap()
+            .join("venv/lib/python3.11/site-packages");
+        let requested = ["", "en.key", "secrets"].map(|name| site.join(name));
+        assert_eq!(
+            omitted(&snapshot(dir.path(), &requested)),
+            ".env etc linked.py loose.py"
+        );
+    }
+
+    #[test]
+    fn published_package_has_no_secrets_until_a_file_is_edited() {
+        let files = [
+            "a/test.key",
+            "a-1.dist-info/entry_points.txt",
+            "../../../bin/a",
+        ];
+        for edited in [None, Some(files[0]), Some(files[1]), Some(files[2])] {
+            let dir = tempfile::tempdir().unwrap();
+            let names = files.join(" ");
+            let script = format!(
+                "site=lib/python3.11/site-packages; mkdir -p bin $site/a $site/a-1.dist-info
+                touch pyvenv.cfg; cd $site; touch {names}
+                printf '%s,{},0\n' {names} >a-1.dist-info/RECORD; touch -d 2020-01-01 */RECORD
+                echo edited >{}",
+                record_hash(b""),
+                edited.unwrap_or("/dev/null")
+            );
+            sh(dir.path(), &script);
+            let prefix = Prefix::at(dir.path()).unwrap();
+            let site = prefix.site().unwrap().unwrap();
+            let package = site.packages(&BTreeSet::new()).unwrap().remove(0);
+            assert_eq!(site.is_modified(&package), edited.is_some());
+
+            let entry = Entry::open_in(&dir.path().join("cache"), Hash::of(b"")).unwrap();
+            let packed = entry.get_or_take(Hash::of(b""), || {
+                let mut packer = Packer {
+                    entry: &entry,
+                    site: &site,
+                    copied: None,
+                    requested: &[],
+                    snapshot: Snapshot::default(),
+                };
+                packer.pack(&package, &BTreeMap::new())?;
+                Ok(packer.snapshot)
+            });
+            assert_eq!(packed.unwrap().omitted.is_empty(), edited != Some(files[0]));
+        }
     }
 
     #[test]
     fn lock_changes_only_with_the_content() {
         let (dir, first) = unpacked();
         sh(dir.path(), "touch -d 2020-01-01 venv/lib/*/*/egg.py");
-        assert_eq!(snapshot(dir.path()).lock, first.lock);
+        assert_eq!(snapshot(dir.path(), &[]).lock, first.lock);
 
         sh(dir.path(), "echo edited | tee venv/lib/*/*/egg.py");
-        assert_ne!(snapshot(dir.path()).lock, first.lock);
+        assert_ne!(snapshot(dir.path(), &[]).lock, first.lock);
     }
 
     #[test]

@@ -8,10 +8,10 @@ mod project;
 mod surroundings;
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::fs;
 use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 use std::str::FromStr;
+use std::{env, fs};
 
 use anyhow::{Context as _, Result, bail};
 use mesh30k_client::ApiClient;
@@ -20,8 +20,9 @@ use mesh30k_types::blob::{TimedEntry, Tree, check_path};
 use mesh30k_types::job::{MOUNTS_MAX, Mount};
 use mesh30k_types::native::check_working_dir;
 
-pub(in crate::cmd::task) use self::omissions::is_environment;
-use self::omissions::{Omissions, Reason};
+pub(in crate::cmd::task) use self::omissions::{
+    Omissions, Reason, first_omitted, is_environment, note_omissions,
+};
 pub(in crate::cmd::task) use self::part_files::{PartFiles, Search};
 pub(in crate::cmd::task) use self::project::{project_files, repository_top};
 use super::hazards::{is_code, option_value};
@@ -36,6 +37,7 @@ const TMP: &str = "tmp";
 const SYSTEM_DIRS: [&str; 11] = [
     "bin", "dev", "etc", "lib", "lib64", "nix", "opt", "proc", "sbin", "sys", "usr",
 ];
+const MOUNT_ADVICE: &str = "add --mount PATH";
 /// Maximum number of paths in a notice.
 const SHOWN_MAX: usize = 3;
 /// A job also has mounts for `--each`, its part's files, `--after` and its checkpoint.
@@ -120,6 +122,10 @@ pub(crate) struct Mounts {
     omitted: Omissions,
     /// The canonical directory of `--project`. In a project, `out` is an ordinary name.
     project: Option<PathBuf>,
+    /// The path by which the shell knows the project, if that leads through a link.
+    project_alias: Option<PathBuf>,
+    /// The canonical paths of the `--mount` arguments.
+    requested: Vec<PathBuf>,
 }
 
 /// What a word of a command refers to on this machine.
@@ -147,6 +153,7 @@ impl Mounts {
         let is_project = project.is_some();
 
         let mut layers = Vec::new();
+        let mut requested = Vec::new();
         let mut omitted = Omissions::new();
         if let Some(root) = project {
             project::note_partial_repository(root);
@@ -169,6 +176,7 @@ impl Mounts {
             let canonical =
                 fs::canonicalize(local).with_context(|| format!("cannot mount {shown}"))?;
             omitted.retain(|path, _| !path.starts_with(without_dot(local)));
+            requested.push(canonical.clone());
             if canonical.is_dir() {
                 let mut selection = selection.clone();
                 if destination.is_empty() && !is_project {
@@ -201,7 +209,14 @@ impl Mounts {
             layers,
             omitted,
             project: project.map(Path::to_owned),
+            project_alias: project.and_then(|root| alias(root, env::var_os("PWD")?.into())),
+            requested,
         })
+    }
+
+    /// Returns the canonical paths that the user has asked for with `--mount`.
+    pub(crate) fn requested(&self) -> &[PathBuf] {
+        &self.requested
     }
 
     const fn is_project(&self) -> bool {
@@ -217,16 +232,19 @@ impl Mounts {
                 "warning: a job's working directory cannot be {root:?}, so only relative paths \
                  mean the same there as on your machine"
             ));
+        } else if let Some(alias) = &self.project_alias {
+            note(format_args!(
+                "warning: the job has the project at {root:?}, but not the link {alias:?}; use \
+                 the first path, or relative ones"
+            ));
         }
         path.map(str::to_owned)
     }
 
     /// Makes an absolute path in the project relative, because both name the same file in the job.
     fn within_project(&self, path: String) -> String {
-        let inner = self
-            .project
-            .as_ref()
-            .and_then(|root| Path::new(&path).strip_prefix(root).ok()?.to_str());
+        let mut roots = self.project_alias.iter().chain(&self.project);
+        let inner = roots.find_map(|root| Path::new(&path).strip_prefix(root).ok()?.to_str());
         inner.map(str::to_owned).unwrap_or(path)
     }
 
@@ -281,6 +299,9 @@ impl Mounts {
         for (name, entry) in files {
             let path = Path::new(dir).join(name);
             self.omitted.remove(&path);
+            if let LocalEntry::File(local) = &entry {
+                self.omitted.remove(local);
+            }
             let path = path.to_string_lossy().into_owned();
             if mounted.get(&path) != Some(&entry) {
                 added.insert(path, entry);
@@ -294,11 +315,49 @@ impl Mounts {
         paths
     }
 
+    /// Adds the project in the canonical directory `root` as the job's directory `dir`, together
+    /// with what `--mount` names in it.
+    pub(crate) fn add_outer_project(&mut self, dir: &str, root: &Path) -> Result<()> {
+        let (mut files, mut omitted) = project_files(root)?;
+        let selection = Selection {
+            is_exact: true,
+            skips_unsupported: true,
+            ..Selection::default()
+        };
+        for local in &self.requested {
+            let Some(inner) = local.strip_prefix(root).ok().and_then(Path::to_str) else {
+                continue;
+            };
+            omitted.retain(|path, _| !path.starts_with(inner));
+            if local.is_file() {
+                files.insert(inner.to_owned(), LocalEntry::File(local.clone()));
+                continue;
+            }
+            // `read` has recorded the omissions of this mount.
+            for (name, entry) in select(local, &selection, &mut Omissions::new())? {
+                let path = Path::new(inner).join(name);
+                files.insert(path.to_string_lossy().into_owned(), entry);
+            }
+        }
+
+        self.add_files(dir, files);
+        self.omit(omitted.into_iter().map(|(path, it)| (root.join(path), it)));
+        Ok(())
+    }
+
+    /// Records more that stays at home.
+    pub(in crate::cmd::task) fn omit(&mut self, more: impl IntoIterator<Item = (PathBuf, Reason)>) {
+        self.omitted.extend(more);
+    }
+
     /// Names what has stayed at home.
     pub(crate) fn note_omitted(&self) {
-        for message in omissions::notices(&self.omitted) {
-            note(message);
-        }
+        let root = self.project.clone().unwrap_or_default();
+        let shortened = self.omitted.iter().map(|(path, reason)| {
+            let path = path.strip_prefix(&root).unwrap_or(path);
+            (path.to_owned(), reason.clone())
+        });
+        note_omissions(&shortened.collect(), MOUNT_ADVICE);
     }
 
     /// Adds the files below the canonical directory `current` that a command names. Returns
@@ -413,6 +472,12 @@ impl Mounts {
     }
 }
 
+/// Returns `path` if it is another absolute path of the canonical directory `root`.
+fn alias(root: &Path, path: PathBuf) -> Option<PathBuf> {
+    let is_same = path.is_absolute() && path.canonicalize().is_ok_and(|real| real == root);
+    (is_same && path != root).then_some(path)
+}
+
 /// Returns whether a path names a mount of a WASI job, or a directory in which it writes. Its
 /// working directory is `/`.
 fn is_in_sandbox(path: &str, mounted: &LocalTree) -> bool {
@@ -520,9 +585,7 @@ fn mount_hint(path: &str) -> String {
 pub(super) fn list(dir: &Path, selection: &Selection) -> Result<LocalTree> {
     let mut omitted = Omissions::new();
     let entries = select(dir, selection, &mut omitted)?;
-    for message in omissions::notices(&omitted) {
-        note(message);
-    }
+    note_omissions(&omitted, MOUNT_ADVICE);
     Ok(entries)
 }
 
@@ -763,5 +826,38 @@ mod tests {
             LocalEntry::File(current.join("run.sh"))
         );
         assert!(Mounts::read(None, &[mount("out")], Kind::Native, &selection).is_err());
+    }
+
+    #[test]
+    fn path_through_a_link_to_the_project_gets_no_hint() {
+        let (_home, current) = project();
+        let link = current.with_file_name("link");
+        symlink(&current, &link).unwrap();
+        assert_eq!(alias(&current, current.clone()), None);
+        assert_eq!(alias(&current, current.join("data")), None);
+
+        let selection = Selection::default();
+        let mut mounts = Mounts::read(Some(&current), &[], Kind::Native, &selection).unwrap();
+        mounts.project_alias = alias(&current, link.clone());
+        let args = ["ls".to_owned(), format!("{}/data", link.display())];
+        assert!(mounts.add_named(Kind::Native, &args, &current).is_empty());
+    }
+
+    #[test]
+    fn omissions_of_an_outer_project_are_named_unless_they_are_mounted() {
+        let (_home, root) = project();
+        fs::write(root.join(".gitignore"), "data\nrun.sh\npython").unwrap();
+        fs::remove_file(root.join("outer")).unwrap();
+        let mut mounts = Mounts {
+            requested: vec![root.join("data"), root.join("python")],
+            ..Mounts::default()
+        };
+        mounts.add_outer_project("lib", &root).unwrap();
+
+        let expected = [(".env", Reason::Secret), ("run.sh", Reason::Ignored)];
+        let expected = expected.map(|(name, reason)| (root.join(name), reason));
+        assert_eq!(mounts.omitted, Omissions::from(expected));
+        let sent = mounts.merged();
+        assert!(sent.contains_key("lib/data/a.csv") && sent.contains_key("lib/python"));
     }
 }

@@ -9,6 +9,9 @@ use mesh30k_client::blobs::Candidate;
 use mesh30k_native::has_secret_name;
 use mesh30k_platform::files::confined::is_hidden;
 use regex::bytes::Regex;
+use serde::{Deserialize, Serialize};
+
+use crate::output::note;
 
 /// What no job misses.
 const CACHES: &str = "__pycache__ .pytest_cache .mypy_cache .ruff_cache .ipynb_checkpoints \
@@ -31,8 +34,8 @@ static HOME: LazyLock<Option<PathBuf>> =
     LazyLock::new(|| std::env::home_dir()?.canonicalize().ok());
 
 /// Why a path stays at home.
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum Reason {
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub(in crate::cmd::task) enum Reason {
     Ignored,
     Secret,
     /// One of [`TOOL_DIRS`], or a virtual environment, which works only on this machine.
@@ -44,7 +47,7 @@ pub(super) enum Reason {
 }
 
 /// The paths that stay at home, as the user would write them.
-pub(super) type Omissions = BTreeMap<PathBuf, Reason>;
+pub(in crate::cmd::task) type Omissions = BTreeMap<PathBuf, Reason>;
 
 /// Returns why an entry stays at home, whatever git says about it.
 pub(super) fn reason(entry: &Candidate<'_>) -> Option<Reason> {
@@ -56,6 +59,24 @@ pub(super) fn reason(entry: &Candidate<'_>) -> Option<Reason> {
     } else {
         is_secret(entry.location, entry.root).then_some(Reason::Secret)
     }
+}
+
+/// Returns the file at the canonical `path`, or its first parent below `root`, that has a [`reason`]
+/// to stay at home.
+pub(in crate::cmd::task) fn first_omitted(path: &Path, root: &Path) -> Option<(PathBuf, Reason)> {
+    let below_root: Vec<_> = path
+        .ancestors()
+        .take_while(|it| !root.starts_with(it))
+        .collect();
+    below_root.into_iter().rev().find_map(|location| {
+        let entry = Candidate {
+            path: location,
+            location,
+            root,
+            is_dir: location != path,
+        };
+        Some((location.to_owned(), reason(&entry)?))
+    })
 }
 
 /// Returns whether `dir` is a virtual or conda environment.
@@ -92,8 +113,8 @@ fn has_private_key(path: &Path) -> bool {
         })
 }
 
-/// Returns one line for all that `--mount` would send, and one for each other problem.
-pub(super) fn notices(omissions: &Omissions) -> Vec<String> {
+/// Prints one line for all that the `advice` would send, and one for each other problem.
+pub(in crate::cmd::task) fn note_omissions(omissions: &Omissions, advice: &str) {
     let mut by_reason: BTreeMap<&Reason, Vec<&Path>> = BTreeMap::new();
     for (path, reason) in omissions {
         by_reason.entry(reason).or_default().push(path);
@@ -117,11 +138,13 @@ pub(super) fn notices(omissions: &Omissions) -> Vec<String> {
 
     if !mountable.is_empty() {
         lines.push(format!(
-            "warning: not sent: {}; if the job reads one, add --mount PATH",
+            "warning: not sent: {}; if the job reads one, {advice}",
             mountable.join("; ")
         ));
     }
-    lines
+    for line in lines {
+        note(line);
+    }
 }
 
 /// Names `paths` on one line. Those near the top come first, and hidden ones last.

@@ -22,13 +22,13 @@ pub(in crate::cmd::task) fn repository_top(root: &Path) -> PathBuf {
     IgnoreRules::new(root).top().to_owned()
 }
 
-/// Returns what `--project` would send from the canonical directory `root`.
-pub(in crate::cmd::task) fn project_files(root: &Path) -> Result<LocalTree> {
+/// Returns what `--project` would send from the canonical directory `root`, and what it would omit.
+pub(in crate::cmd::task) fn project_files(root: &Path) -> Result<(LocalTree, Omissions)> {
     let selection = Selection {
         is_exact: true,
         ..Selection::default()
     };
-    Ok(list(root, &selection)?.0)
+    list(root, &selection)
 }
 
 pub(super) fn note_partial_repository(root: &Path) {
